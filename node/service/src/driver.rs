@@ -1,5 +1,9 @@
 //! The driver: the thread that runs the engine and applies its outputs.
 //!
+//! The *engine* holds the logic of documents and sync, and does no I/O. Its outputs are *rows* (the stored form of
+//! documents), *frames* (messages to connected peers, its *neighbours*) and answers to callers. It keeps its own
+//! records, such as its index of keys, in a part of the store called the *ledger*.
+//!
 //! [`Driver::apply`] owns the order of effects: **persist, then send, then answer**. Many waiting messages are handled
 //! before the next commit (group commit), so one `fdatasync` serves many callers. The thread waits for messages and for
 //! the disk, never for a peer.
@@ -59,7 +63,8 @@ use uptime::Uptime;
 /// lost.
 pub const QUEUE_CAPACITY: usize = 1024;
 
-/// Most quarantined documents that a view lists.
+/// The maximum number of quarantined documents in a `NodeView`. A document is *quarantined* if this node knows of a
+/// version that it could not store.
 const MAX_LISTED_QUARANTINED: usize = 100;
 
 /// Longest wait for messages while the engine has a deadline. The timer of the wait stops while the machine is
@@ -105,7 +110,7 @@ pub struct Running {
     pub committed: watch::Receiver<Seq>,
     /// The latest changes up to that number.
     pub recent: Arc<RecentChanges>,
-    /// Which of the stored documents applications see.
+    /// Which of the stored documents applications see. The permissions of a site can hide some.
     pub read_view: watch::Receiver<Arc<ReadView>>,
     /// Resolves when the thread has ended, also by a panic.
     pub ended: oneshot::Receiver<()>,
@@ -193,6 +198,8 @@ impl<N: Network> Driver<N> {
         let loading = Uptime::start();
         storage.load()?;
         if let Some(clock) = &mut config.clock_checkpoint {
+            // The engine expects the clock checkpoint to show the time at which the engine starts. So the driver adds
+            // the time that loading the store has taken.
             clock.advance(loading.elapsed());
         }
         let now = Instant::now();
@@ -230,7 +237,8 @@ impl<N: Network> Driver<N> {
     fn run(mut self) {
         while self.receive() {
             self.metrics.health().begin_turn();
-            // These frames have waited for a verification of the store.
+            // A peer may give up its own copies after this node has answered certain frames. The driver has held those
+            // frames back until the store was checked for damage.
             for frame in self.storage.verified_frames() {
                 self.inbox.push(Message::Event(frame));
             }
@@ -324,13 +332,16 @@ impl<N: Network> Driver<N> {
                     None => self.accept(request, answer),
                 },
                 Message::Event(input) => input,
+                // While commits fail, the documents in a frame could not be stored.
                 Message::Frame { input, .. } if self.storage.drops_frame(&input) => continue,
+                // `run` puts a deferred frame back into the inbox once the store is checked for damage.
                 Message::Frame { input, .. } if self.storage.defers_frame(&input) => continue,
                 Message::Frame { input, memory } => {
                     frame_memory.push(memory);
                     input
                 }
-                // The answer waits for the commit. The transport relies on that to know that earlier frames are durable.
+                // The driver answers only after the commit. So the transport can request a view as a barrier: the
+                // answer shows that all earlier frames are durable.
                 Message::View(answer) => {
                     view_requests.push(answer);
                     must_publish = true;
@@ -345,12 +356,13 @@ impl<N: Network> Driver<N> {
             has_input = true;
             self.engine.handle(self.now(), input, &self.storage.rows(), &mut outputs);
         }
-        // The engine runs its timers with every input, so only a turn without input needs a tick. That check comes first,
-        // because the engine visits all neighbours to find its deadline.
+        // The engine runs its timers with every input, so only a turn without input needs a tick. `has_input` is tested
+        // first, because `deadline` visits all neighbours.
         if !has_input && self.engine.deadline().is_some_and(|at| at <= self.uptime.elapsed()) {
             self.engine.handle(self.now(), Input::Tick, &self.storage.rows(), &mut outputs);
         }
-        // This precedes the flush, so that the frames of this turn request the damaged documents from neighbours.
+        // This reports damaged rows to the engine as lost. It precedes the flush, so that the frames of this turn
+        // already request them from neighbours.
         self.storage.quarantine_damaged(&outputs.writes, &mut self.engine);
         let flushed = self.engine.flush(self.now(), &self.storage.rows(), &mut outputs);
         self.is_view_stale = true;
@@ -369,7 +381,8 @@ impl<N: Network> Driver<N> {
         must_stop
     }
 
-    /// Copies the use of the disk budget into the quotas, and notifies the engine when peers must pause or may resume.
+    /// Copies the use of the disk budget into the quotas. Notifies the engine when the budget is exhausted or has space
+    /// again, so that peers stop or resume sending documents.
     fn update_disk_use(&mut self, outputs: &mut Outputs) {
         self.storage.indexes.make_room(&self.budget);
         let before = std::mem::replace(&mut self.quotas.disk, self.budget.disk_use());
@@ -379,7 +392,8 @@ impl<N: Network> Driver<N> {
         }
     }
 
-    /// Reports to the engine how much each site stores, so that it can enforce the budgets of sites.
+    /// Reports to the engine the size of each site's *partition*, which is the set of documents that belong to the
+    /// site. The engine needs the sizes to enforce the budgets of sites.
     fn count_partitions(&mut self) {
         let Storage { store, partitions, .. } = &mut self.storage;
         for site in self.engine.take_new_sites() {
@@ -402,9 +416,11 @@ impl<N: Network> Driver<N> {
         if source == self.read_view_source {
             return;
         }
+        // The change log has no entry for rows that the engine discards. The engine changes a number in the ledger
+        // instead. A new number ends all watches, so that their clients read the documents again.
         let discards = match self.storage.store.ledger_record(DISCARD_RECORD) {
             Ok(record) => record.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes),
-            // A random number restarts all watches, which is safer than missing a discarded row.
+            // The number cannot be read. A random one counts as a change, which is safer than missing a discarded row.
             Err(_) => rand::random(),
         };
         self.read_view_source = source;
@@ -501,7 +517,8 @@ impl<N: Network> Driver<N> {
             return Some(closed.clone());
         }
         let store = &self.storage.store;
-        // A put without a condition is how a user restores a lost document. The node's own writes need no earlier state.
+        // A put without a condition is allowed, because that is how a user restores a lost document. So are writes to
+        // reserved collections: the node makes those itself, and needs no earlier state for them.
         let needs_document = condition != Condition::Always || !matches!(edit, Edit::Put(_) | Edit::Encrypt(_));
         if needs_document
             && !is_reserved(key.collection())

@@ -1,5 +1,12 @@
 //! The storage engine of the disk store, a fjall database: keyspaces, batches and scans of raw keys and values.
 //!
+//! The database has five keyspaces:
+//! - `rows` maps the key of each document to its row and sequence number.
+//! - `history` has the Automerge histories of documents.
+//! - `log` is the change log. It maps a sequence number to the key of the document that changed.
+//! - `meta` has the store's id and format, and the engine's own records (its *ledger*).
+//! - `quarantine` keeps damaged rows and histories.
+//!
 //! What to do about damage is decided in `disk` and `rebuild`.
 
 mod compaction;
@@ -56,7 +63,7 @@ const WORKERS: usize = 3;
 /// Open files kept for reuse.
 const OPEN_FILES: usize = 256;
 
-/// Rows in one batch of a copy, and about how many bytes.
+/// While a store is copied, a batch ends once it has this many rows, or `COPY_BATCH_BYTES` bytes.
 const COPY_BATCH_ROWS: usize = 1024;
 const COPY_BATCH_BYTES: usize = 4 << 20;
 
@@ -99,7 +106,8 @@ impl FjallStore {
         format::check(folder).map_err(OpenError::Fatal)?;
         fjall_files::verify_tables(folder).map_err(|error| OpenError::new(folder, error.into()))?;
         let db = Self::open(folder, keys)?;
-        // A journal that has lost its end looks intact. Only the high-water file shows that later commits existed.
+        // A journal that has lost its end looks intact. The file `high-water` records the last committed sequence
+        // number outside the journal, and so reveals the loss.
         if db.last_seq().is_ok_and(|last| last < high_water::read(folder)) {
             return Err(OpenError::Damaged(Box::new(io::Error::other(
                 "the journal lacks acknowledged writes at its end",
@@ -109,7 +117,7 @@ impl FjallStore {
     }
 
     pub(crate) fn open(folder: &Path, keys: &StoreKeys) -> Result<Self, OpenError> {
-        // fjall asserts the content of its files; damaged ones must not end the process.
+        // fjall panics on some damaged files. That must not end the process.
         match std::panic::catch_unwind(|| Self::open_checked(folder, keys)) {
             Ok(opened) => opened,
             Err(_) => Err(OpenError::Damaged(Box::new(EnginePanicked))),
@@ -125,7 +133,8 @@ impl FjallStore {
         format::check_and_repair(folder).map_err(OpenError::Fatal)?;
         fjall_files::remove_nfs_leftovers(folder);
         let resynced = journal::resync(folder);
-        // Damage is reported first, because an unreadable sector fails both.
+        // An unreadable sector makes both `resync` and `verify` fail. The error of `verify` is returned first, because
+        // it reports damage, which can be repaired. An error of `resync` is fatal.
         let first_rows = fjall_files::verify(folder).map_err(|error| OpenError::new(folder, error.into()))?;
         resynced.map_err(fatal)?;
         let db = Self::open_unchecked(folder, keys)?;
@@ -169,9 +178,11 @@ impl FjallStore {
         db.id = db.read_or_create_id().map_err(failed)?;
         db.unlock(keys)?;
         format::record(folder, db.format().number());
-        // These keyspaces may be written so seldom that their memtables would keep an old journal for long. But `meta`
-        // is written out here only once: later each process adds its incarnation (a random id of the process) to it,
-        // and a start, perhaps on a full disk, should not wait for that.
+        // fjall keeps a journal until all memtables with its data are written to tables. `meta` and `quarantine` may
+        // change so seldom that they would keep an old journal for long, so their memtables are written out here.
+        //
+        // For `meta` that happens only once. Each process adds its random id to `meta`, so every start would otherwise
+        // have to write a table, perhaps on a full disk.
         if db.meta.table_count() == 0 {
             db.meta.rotate_memtable().map_err(failed)?;
         }
@@ -194,8 +205,8 @@ impl FjallStore {
         Format { is_encrypted: self.codec.encrypts(), has_format_2, ..self.format }
     }
 
-    /// Raises the format durably, so that earlier releases refuse the store. They would quarantine its rows with
-    /// document format 2 as damaged.
+    /// Raises the store's format durably, so that earlier releases refuse the store. Document format 2 adds value types
+    /// that they cannot read, so they would quarantine such rows as damaged.
     pub(crate) fn raise_to_format_2(&self) -> fjall::Result<()> {
         if self.format().has_format_2 {
             return Ok(());
@@ -415,7 +426,7 @@ impl FjallStore {
         self.codec.decode(key, value).map(|(seq, row)| Row { seq, bytes: row.into_owned() })
     }
 
-    /// Everything that a backup needs, from this moment.
+    /// Returns everything that a backup needs, from a snapshot that is taken now.
     pub(crate) fn entries(&self) -> impl Iterator<Item = fjall::Result<BackupEntry>> + Send + use<> {
         let snapshot = self.database.snapshot();
         let parts = |guard: Guard| guard.into_inner().map(|(key, value)| (key.to_vec(), value.to_vec()));

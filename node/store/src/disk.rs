@@ -1,8 +1,12 @@
 //! The store on disk. A commit is one journal write and one `fdatasync`, whatever its size. Memory is bounded by the
 //! constants in `db`, not by the data.
 //!
-//! fjall refuses all writes after a failed one, since its journal may be torn, until it is opened again. This module
-//! does that at once and, if it fails, at each following commit, so that a full disk needs no restart of the process.
+//! The database is fjall, a log-structured merge tree. It appends each batch to a *journal*, keeps it in *memtables*,
+//! and later writes those to files called *tables*.
+//!
+//! A failed write may leave the journal torn, so fjall then refuses all writes until the database is opened again. It
+//! calls that state *poisoned*. This module reopens the database at once. If that fails, it tries again at each
+//! following commit, so that a full disk needs no restart of the process.
 
 mod backup_readers;
 mod moment;
@@ -39,7 +43,7 @@ use tracing::{error, warn};
 /// A journal of this many bytes is replayed in about ten milliseconds; shortening it is not worth the writes.
 const SHORT_JOURNAL: u64 = 1024 * 1024;
 
-/// How long closing waits for tables to be written; the journal has everything all the same.
+/// How long closing waits for tables to be written. A timeout loses nothing, because the journal still has the rows.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the store waits for tables to be written when it frees disk space, or closes with a damaged file.
@@ -57,7 +61,7 @@ struct Displaced;
 pub struct DiskStore {
     folder: PathBuf,
     keys: StoreKeys,
-    /// Most bytes of the data directory. None: the file system decides.
+    /// The size limit of the data directory in bytes. With `None`, only the file system limits it.
     limit: Option<u64>,
     /// The fjall database. `None` between a failed commit and the next successful opening.
     db: RwLock<Option<FjallStore>>,
@@ -70,17 +74,23 @@ pub struct DiskStore {
     is_displaced: AtomicBool,
     /// Why the last attempt to reopen the database has failed.
     read_only_reason: Mutex<Option<String>>,
+    /// The last sequence number that a commit has assigned.
     last: AtomicU64,
     /// See [`Store::seq_at_opening`].
     seq_at_opening: Option<Seq>,
+    /// A file outside the store's directory that records `last`. It stays if the store is replaced by an older copy.
     high_water: high_water::InDataDir,
+    /// Which process assigned which sequence numbers. An *incarnation* is the random id of one process.
     incarnations: Incarnations,
     usage: UsageCounter,
     /// See [`Footprint::garbage`].
     garbage: AtomicU64,
     backup_readers: BackupReaders,
+    /// Single rows and histories that reads have found damaged.
     damaged_records: DamagedRecords,
+    /// Whether fjall's own files are damaged, which only a copy of the store repairs.
     damaged_parts: DamagedParts,
+    /// Reads the files of the store to find damage.
     scrubber: Scrubber,
     /// Whether the disk has failed a read of a table since the last verification.
     has_failed_read: AtomicBool,
@@ -133,6 +143,7 @@ impl DiskStore {
             db = rebuild::encrypt(db, &folder, keys)?;
         }
         remove_leftovers(&folder);
+        // With 0, this only reads the count.
         let quarantined_stores = db.raise_quarantined_stores(0).map_err(StoreError::read)?;
         let seq_at_opening = db.last_seq().ok();
         Ok(Self {
@@ -210,8 +221,9 @@ impl DiskStore {
         reopened
     }
 
-    /// Fails from the moment at which the folder is found to be [displaced](FjallStore::is_displaced). The database must not
-    /// be opened again then: it would create an empty store, or continue another one, and hide the loss.
+    /// Fails once the store's directory is found to have been [removed or replaced](FjallStore::is_displaced). The
+    /// database must not be opened again then: it would create an empty store, or continue another one, and hide the
+    /// loss.
     fn check_in_place(&self) -> Result<(), Displaced> {
         let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
         if db.as_ref().is_some_and(FjallStore::is_displaced) {
@@ -284,7 +296,8 @@ impl DiskStore {
         self.replace_db(&mut db, rebuilt)
     }
 
-    /// Copies a store that has [outgrown its options](FjallStore::has_outgrown_its_options), if the disk allows that.
+    /// Replaces the store by a copy with the present table options, if [its old ones slow it
+    /// down](FjallStore::has_outgrown_its_options) and the disk has space for the copy.
     fn renew_options(&self) -> Result<(), StoreError> {
         let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
         let Some(old) = db.as_ref().filter(|old| old.has_outgrown_its_options()) else { return Ok(()) };
@@ -301,6 +314,9 @@ impl DiskStore {
         self.replace_db(&mut db, copy)
     }
 
+    /// The usage that the last batch has recorded in its *seal*, a record that shows that the ledger matches the rows.
+    /// Returns `None` if there is no valid seal, for example because an earlier release wrote last. `load` must then
+    /// read all rows.
     fn sealed_usage(&self) -> Option<Usage> {
         self.with_db(|db| Ok(db.sealed_usage(self.last_seq()))).ok()?
     }
@@ -309,11 +325,12 @@ impl DiskStore {
     fn verify_rows(&self, visit: &RowVisitor<'_>) -> Result<(Vec<KvPair>, Usage), StoreError> {
         match self.with_db(|db| Ok(db.verify(visit)))? {
             Ok(found) => Ok(found),
-            // One failed read is no reason to replace the store. The next start reads each sector several times.
+            // One failed read is no proof of damage, so the store is not replaced. The next start decides that, because
+            // it reads each sector several times.
             Err(source) if !is_damage(&source) => Err(StoreError::read(source)),
             Err(source) => {
                 self.rebuild(&source)?;
-                // Visits rows again.
+                // `visit` sees some rows a second time here.
                 self.with_db(|db| db.verify(visit).map_err(StoreError::read))
             }
         }
@@ -374,7 +391,8 @@ impl Store for DiskStore {
     }
 
     fn has_format_2(&self) -> bool {
-        // A closed store cannot read its format, so it assumes that it has documents of format 2.
+        // A closed store cannot read its format. The method answers whether the store *may* have rows that older
+        // releases cannot read, so it returns true in doubt.
         self.with_db(|db| Ok(db.format().has_format_2)).unwrap_or(true)
     }
 
@@ -442,7 +460,8 @@ impl Store for DiskStore {
             // A failed commit reopens the database itself. So either reopening failed, or a thread of fjall failed.
             self.damaged_parts.report_db_failure();
             self.reopen().map_err(|error| failed(Box::new(error)))?;
-            // Opening may have recovered rows that counted as lost, and this batch was made without them.
+            // Opening may have recovered the rows of a failed commit. The engine made this batch without knowing them,
+            // so the store refuses it.
             return Err(failed(Box::new(Reopened)));
         }
         self.backup_readers.end_abandoned(Instant::now());
@@ -461,7 +480,8 @@ impl Store for DiskStore {
             }
         }
         let Written { last, added, removed } = written?;
-        // After the write, so that an acknowledgement means that the write was in the folder of the store.
+        // This check follows the write, so that a successful commit proves that the write went into the store's
+        // directory.
         self.check_in_place().map_err(|error| failed(Box::new(error)))?;
         if last > before {
             high_water::write(&self.folder, last);
@@ -589,7 +609,8 @@ impl Store for DiskStore {
     }
 
     fn empty_journals(&self, is_urgent: bool) -> Result<(), StoreError> {
-        // On a disk that takes no writes, the database could not be opened again, and reads would end too.
+        // Emptying the journals closes the database. On a disk that takes no writes it could not be opened again, and
+        // reads would fail too. So a test write comes first.
         if !self.has_long_journal() || probe_write(&self.folder).is_err() || self.check_in_place().is_err() {
             return Ok(());
         }

@@ -97,8 +97,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-/// The timeout of the QUIC handshake, and also of the mesh handshake, given the time that the link's first answer
-/// takes. On an incoming connection, both handshakes share one such timeout.
+/// The timeout of the QUIC handshake, and also of the mesh handshake. On an incoming connection, both share one such
+/// timeout. `first_answer` estimates how long the first packet of a handshake waits for its answer, so a slow link gets
+/// more time.
 fn handshake_timeout(first_answer: Duration) -> Duration {
     Duration::from_secs(10) + first_answer * 8
 }
@@ -125,9 +126,9 @@ pub struct Setup<'a> {
     pub traffic: Arc<ConnectionStats>,
     /// Counters.
     pub metrics: Arc<TransportMetrics>,
-    /// None: the node exchanges no content of files.
+    /// Serves and fetches the content of files. With `None`, the node exchanges no such content.
     pub files: Option<Files>,
-    /// Stops all traffic, except on free paths.
+    /// The switch that stops all traffic, except on the network paths that `--unmetered` lists.
     pub silence: RadioSilence,
     /// Stops all tasks.
     pub stop: CancellationToken,
@@ -140,6 +141,7 @@ struct LiveConnection {
     urgent_queue: Option<FrameQueue>,
     connection: Connection,
     proof: PeerProof,
+    /// What the network path costs, and which documents may use it, as of the handshake.
     terms: PathTerms,
 }
 
@@ -148,6 +150,7 @@ struct Shared {
     interfaces: Arc<Interfaces>,
     is_metered: bool,
     is_partial: bool,
+    /// Whether the node's data directory is deleted with its pod.
     is_ephemeral: bool,
     memory_limit: usize,
     local_id: PeerId,
@@ -156,7 +159,7 @@ struct Shared {
     process: u64,
     credentials: Credentials,
     view: Arc<ArcSwapOption<NodeView>>,
-    /// Taken when the node starts to listen.
+    /// The relay client, until `Transport::listen` takes it and starts it.
     relay_client: Mutex<Option<relay::Client>>,
     /// Counts the changes of the addresses and of the default route.
     network_changes: watch::Sender<u64>,
@@ -167,6 +170,7 @@ struct Shared {
     files: Option<Files>,
     connections: Mutex<BTreeMap<ConnId, LiveConnection>>,
     dial_failures: DialFailures,
+    /// The routes on which this machine reaches its hub through another site.
     detours: forward::Detours,
     next_conn: AtomicU64,
     receive_budget: ReceiveBudget,
@@ -253,7 +257,7 @@ impl Transport {
         self.0.relay_url()
     }
 
-    /// The switch for radio silence, which stops all traffic of this node except on free paths.
+    /// The switch for radio silence, which stops all traffic of this node except on the paths that `--unmetered` lists.
     pub fn silence(&self) -> &RadioSilence {
         &self.0.paths().silence
     }
@@ -284,7 +288,8 @@ impl Transport {
         self.0.tasks.spawn(accept::run(Arc::clone(&self.0)));
     }
 
-    /// Closes the connection to a gateway that this node does not need.
+    /// Closes the connection to a gateway that this node does not need. A *gateway* is a node of the hub that sites
+    /// dial.
     pub fn leave_gateway(&self, gateway: &PeerId) {
         self.disconnect(gateway, CloseCode::NOT_NEEDED);
     }
@@ -371,7 +376,8 @@ impl Shared {
         self.endpoints.relay().map(|relay| relay.url().to_string())
     }
 
-    /// Connections continue from the new addresses, and peers without one are dialled now.
+    /// Moves open connections to this node's new addresses, and notifies the engine, which dials disconnected peers at
+    /// once.
     async fn on_network_change(&self) {
         self.endpoints.direct().for_each(|endpoint| endpoint.quic.handle_network_change(None));
         self.network_changes.send_modify(|changes| *changes += 1);

@@ -1,4 +1,8 @@
 //! The life of one connection: the mesh handshake, its frames, and its end.
+//!
+//! The *hub* is the cluster that other clusters and machines, its *sites*, have joined. The *terms* of a network path
+//! say whether it is metered. They include its *allowance*: which priorities of documents its traffic budget still
+//! permits.
 
 use super::close::{self, CloseCode, Refusal};
 use super::connection::Connection;
@@ -44,7 +48,8 @@ pub(super) struct AuthenticatedConnection {
     pub(super) handshake: HandshakeData,
     context: Context,
     terms: PathTerms,
-    /// Whether this node was a restricted pod before the handshake.
+    /// Whether this node was a pod with restricted permissions before the handshake. If that changes later, the
+    /// connection is closed, so that a new handshake shows the new permissions.
     was_restricted: bool,
     /// The stream of the handshake, which carries frames from then on.
     send: SendStream,
@@ -67,6 +72,7 @@ impl Shared {
         let capabilities = self.capabilities_to_offer(terms, is_crowded);
         let name = self.name.clone();
         let sites = self.credentials.sites();
+        // The passport holds the certificates that a node presents to the hub or to another site.
         let passport = sites.and_then(|sites| sites.passport());
         let now = HandshakeTime::read(self.view.load().as_deref());
         // A site whose clock is far ahead rejects the hub's certificate as expired. The dialer sends its time, so that
@@ -88,6 +94,7 @@ impl Shared {
             }
             Err(error) => return Err(error),
         };
+        // Until now the receive window was small, which limits the memory that an unauthenticated peer can occupy.
         connection.open_window();
         self.metrics.handshake(HandshakeOutcome::Accepted);
         let context = compression_context(is_crowded, data.offer.capabilities);
@@ -153,7 +160,8 @@ impl Shared {
         self.record_contact(peer, Offer { name, ..offer });
         // The queues must exist before the engine learns of the connection, because it may send at once.
         self.connections().insert(conn, live);
-        // The shared key may have been withdrawn before the insert. From now on, a withdrawal finds the connection.
+        // Withdrawing a shared key closes the connections in the map that use it. A withdrawal between the handshake
+        // and the insert has missed this one, so the key is checked again.
         if !self.credentials.accepts_key(&proof) {
             CloseCode::KEY_WITHDRAWN.close(&connection);
         }
@@ -172,7 +180,8 @@ impl Shared {
             let ended = tokio::select! {
                 () = self.exchange_notices(&streams, &proof, direction) => Ok(()),
                 () = self.exchange_files(&streams, direction) => Ok(()),
-                // The engine gets the rights of a peer with `Connected`, so other rights need a new connection.
+                // The engine learns the rights of a peer only from `Connected`, so changed rights need a new
+                // connection.
                 () = self.credentials.rights_changed(&proof, was_restricted) => {
                     is_lost = true;
                     CloseCode::RIGHTS_CHANGED.close(&connection);
@@ -234,8 +243,8 @@ impl Shared {
         }
     }
 
-    /// Exchanges notices and forwarded datagrams with a peer in another *place*, which is the hub or one of its sites.
-    /// For any other peer it never resolves.
+    /// Exchanges the hub's *notice* (its revocation list) and forwarded datagrams with a peer at the hub or at another
+    /// site. For any other peer it never resolves.
     async fn exchange_notices(&self, streams: &Streams, proof: &PeerProof, direction: Direction) {
         let (Some(sites), PeerProof::Federated(federated)) = (self.credentials.sites(), proof) else {
             return std::future::pending().await;
@@ -245,7 +254,8 @@ impl Shared {
         tokio::join!(notices::run(sites, federated, streams, direction, queues), forward);
     }
 
-    /// Exchanges the content of files, if both sides do that. It never resolves, because documents go on without files.
+    /// Exchanges the content of files, if both sides do that. It never resolves, because that would end the connection,
+    /// and documents must go on syncing without files.
     async fn exchange_files(&self, streams: &Streams, direction: Direction) {
         match &self.files {
             // The budget of a metered path has no room left for files.
@@ -306,8 +316,8 @@ impl Shared {
 
     /// Waits until the driver has persisted all frames received so far.
     ///
-    /// The driver handles messages in order and answers after a commit, so an answer means that the frames before it
-    /// are durable.
+    /// The driver handles frames and requests for its view in the order of their arrival, and answers only after a
+    /// commit. So the answer shows that all earlier frames are durable.
     async fn persist_received(&self) {
         let (answer, view) = oneshot::channel();
         if self.messages.send(Message::View(answer)).await.is_ok() {
@@ -316,8 +326,8 @@ impl Shared {
     }
 }
 
-/// The compression context of a connection. Both sides must arrive at the same one, so a crowded node gets the small
-/// context only if its peer supports that.
+/// Chooses the size of a connection's compression context. Both sides must choose the same one. So a node that is short
+/// of memory for large contexts (`is_crowded`) gets the small one only if its peer supports that.
 fn compression_context(is_crowded: bool, theirs: Capabilities) -> Context {
     let is_small = theirs.has(Capability::Crowded) || (is_crowded && theirs.has(Capability::SmallContext));
     if is_small { Context::SMALL } else { Context::LARGE }

@@ -29,9 +29,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 use tracing::debug;
 
-/// Most frames queued for one stream. The queue should hold a whole window, which is the most that the engine sends
-/// before it receives `Sent`, in frames of one small document (about a hundred bytes). If the queue overflows, the
-/// connection is closed, and the nodes catch up after they reconnect.
+/// The maximum number of frames queued for one stream. The engine sends at most one *window* of bytes before it
+/// receives `Sent`. The queue should hold a whole window even if each frame has only about a hundred bytes. If the
+/// queue overflows, the connection is closed, and the nodes catch up after they reconnect.
 const QUEUED_FRAMES: usize = 1 << 15;
 
 /// Memory budget for received frames of all connections in bytes. It applies twice: to frames that wait for the driver,
@@ -105,8 +105,9 @@ impl Batch {
             // Each frame also has a length prefix of four bytes.
             let is_full = sizes.iter().sum::<usize>() + 4 * frames.len() >= WRITE_BATCH;
             next = if names_commit {
-                // A frame that names a commit is always followed by another at once, so the batch waits for that one. A
-                // packet for the commit frame alone would cost twenty times the frame's size.
+                // This small frame only identifies the sender's last commit, and another frame always follows at once.
+                // The batch waits for that one, because a packet for the small frame alone would cost twenty times its
+                // size.
                 queue.recv().await
             } else if is_full {
                 None
@@ -259,8 +260,9 @@ impl Streams {
                 Err(StreamError::FrameTooLong(_) | StreamError::Packing(_) | StreamError::DriverStopped) => return ended,
             },
         };
-        // The peer finished its priority stream first, so all of that has arrived, but may not be read yet. This poll
-        // also accepts the stream, if the peer opened one and it was not accepted yet.
+        // The peer finishes its priority stream before the main one. So all urgent frames have arrived, but this node
+        // may not have read them, or even accepted their stream. One poll accepts the stream if there is one, and shows
+        // whether reading must go on.
         let is_unread = matches!(ended, Err(StreamError::Ended)) && (&mut urgent).now_or_never().is_none();
         if is_unread && has_urgent.load(Ordering::Relaxed) {
             let _ = timeout(SHUTDOWN_TIMEOUT, urgent).await;
@@ -269,6 +271,7 @@ impl Streams {
     }
 
     async fn read_stream(&self, recv: RecvStream, budget: &ReceiveBudget) -> Result<(), StreamError> {
+        // A small context means that one side has many connections, and must save memory on each.
         let buffer_bytes = if self.context == Context::SMALL { SMALL_READ_BUFFER } else { READ_BUFFER };
         let mut recv = BufReader::with_capacity(buffer_bytes, recv);
         let mut unpacker = None;

@@ -1,4 +1,8 @@
-//! Documents and typed records: put, get, delete and scan.
+//! Puts, gets, deletes and scans documents, and the typed messages (*records*, such as `Track`) that are stored as
+//! documents.
+//!
+//! The *engine* holds the logic of documents and sync, and does no I/O. The *driver* is the thread that runs the engine
+//! and commits its results. The API sends requests to the driver through the *handle*, `NodeHandle`.
 //!
 //! # The path of a write
 //! 1. `sidecar.rs` receives `PutDocument`, and `write.rs` receives `Write`. Both call [`Documents`], which checks the
@@ -37,17 +41,18 @@ use tokio::task::block_in_place;
 /// the parser runs in `block_in_place`, which moves the other tasks to another thread meanwhile.
 const LONG_JSON: usize = 128 << 10;
 
-/// Most scans of whole collections at a time. The limit leaves threads free for the reads of small calls.
+/// The maximum number of concurrent scans by `fold`. The limit leaves threads free for the reads of small calls.
 const MAX_FOLDS: usize = 2;
 
-/// Most documents of a `Write` or `Read` call.
+/// The maximum number of documents in a `Write` or `Read` call.
 const MAX_BATCH: usize = 1_000;
 
-/// Canonical JSON is less than this many times as long as any other form: `1e15` becomes `1000000000000000.0`.
+/// The node stores JSON in a canonical form, which can be longer than the input: `1e15` becomes `1000000000000000.0`.
+/// The input grows by less than this factor.
 const MAX_GROWTH: usize = 5;
 
-/// Most JSON bytes of a response with several documents. gRPC clients accept messages of 4 MiB by default, and the
-/// document ids of one page may take 1 MiB of that.
+/// The maximum bytes of JSON in a response with several documents. gRPC clients accept messages of 4 MiB by default,
+/// and the document ids of one page may take 1 MiB of that.
 const MAX_RESPONSE_JSON: usize = 3 << 20;
 
 /// Access to the documents of the node for all RPCs.
@@ -176,7 +181,8 @@ impl Documents {
         Ok(ControlFlow::Continue(state))
     }
 
-    /// Bytes of JSON in a response with several documents: twice the document limit, like the JSON of a `Write` request.
+    /// The maximum bytes of JSON in a response with several documents. It is twice the limit for one document, which is
+    /// also what a `Write` request may carry, but at most `MAX_RESPONSE_JSON`.
     pub(super) fn response_limit(&self) -> usize {
         MAX_RESPONSE_JSON.min(2 * self.limit)
     }
@@ -200,6 +206,7 @@ impl Documents {
         if json.len() * MAX_GROWTH > self.limit {
             self.check_size(field, &document)?;
         }
+        // Some collection names imply special rules. This logs a warning if the application may not expect those rules.
         self.special.check(self.handle.kinds().or_status()?, key.collection(), &document);
         Ok(document)
     }
@@ -229,7 +236,8 @@ impl Documents {
         Ok(())
     }
 
-    /// Returns `None` for a corrupt document, which is logged and counted: one of them must not hide its collection.
+    /// Logs and counts a corrupt document, and returns `None` for it. An error would let one corrupt document fail
+    /// every scan of its collection.
     pub(super) fn skip_corrupt<T>(&self, item: Result<T, HandleError>) -> Result<Option<T>, ConnectError> {
         match item {
             Ok(item) => Ok(Some(item)),
@@ -243,7 +251,7 @@ impl Documents {
     }
 }
 
-/// Passes a stored document to `visit`, unless its key is invalid or the handle hides it.
+/// Passes a stored document to `visit`, unless its key is invalid or it is a command without the required signature.
 fn visit_if_shown<B>(
     handle: &NodeHandle,
     key: &[u8],
@@ -289,8 +297,10 @@ pub(super) fn reject_reserved(collection: &str) -> Result<(), ConnectError> {
     Ok(())
 }
 
-/// Awaits `write`, and holds `reservation` meanwhile. A small reservation ends if the call is cancelled, although its
-/// edit may still be queued. The capacity of the driver's queue bounds the memory of such edits.
+/// Awaits `write`, and holds `reservation` meanwhile.
+///
+/// The edits of a cancelled call stay in the driver's queue, and still take memory. A small reservation is released on
+/// cancellation all the same, because the capacity of that queue already bounds the memory of small edits.
 pub(super) async fn with_reservation<T: Send + 'static>(
     reservation: Reservation,
     write: impl Future<Output = T> + Send + 'static,
@@ -298,7 +308,7 @@ pub(super) async fn with_reservation<T: Send + 'static>(
     if !reservation.is_large() {
         return Ok(write.await);
     }
-    // The edits of a cancelled call stay in the driver's queue, so their reservation must outlive the call.
+    // A separate task holds a large reservation, so that it lasts until the driver answers, even after a cancellation.
     let write = tokio::spawn(async move {
         let _reservation = reservation;
         write.await

@@ -1,6 +1,6 @@
 //! `Write`: edits with conditions, and the write concern that waits for peers to store them.
 //!
-//! A cancelled call still makes the edits that it has begun. [`super::documents`] describes the path of an edit.
+//! A cancelled call still applies the edits that it has begun. [`super::documents`] describes the path of an edit.
 
 use super::deadline::{max_wait, parse_wait};
 use super::documents::{Documents, parse_key, parse_writable_key, with_reservation};
@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Most endpoint ids of a write concern: each acknowledgement of a peer is compared with all of them.
+/// The maximum number of endpoint ids in a write concern. It bounds the work for each acknowledgement of a peer, which
+/// the node compares with all of the ids.
 const MAX_ENDPOINT_IDS: usize = 64;
 
 /// When one edit of an atomic write fails, the errors of all other edits begin with this text. Client libraries use the
@@ -30,7 +31,7 @@ const NOT_MADE: &str = "not made, because";
 
 type Outcome = Result<Option<Version>, ConnectError>;
 
-/// Makes edits. Each has its own result, in the order of the request.
+/// Applies `edits`, and returns one result for each, in the order of the request.
 pub(super) async fn write(
     documents: &Documents,
     edits: Vec<proto::Edit>,
@@ -48,7 +49,8 @@ pub(super) async fn write(
     Ok(results)
 }
 
-/// Edits of one document are made in order, those of different documents concurrently, so that they share disk flushes.
+/// Applies the edits of one document in order. Edits of different documents run concurrently, so that they share disk
+/// flushes.
 async fn write_each(documents: &Documents, edits: Vec<proto::Edit>) -> Vec<Outcome> {
     let mut by_document: BTreeMap<_, Vec<(usize, proto::Edit)>> = BTreeMap::new();
     for (index, edit) in edits.into_iter().enumerate() {
@@ -73,7 +75,7 @@ async fn write_one(documents: &Documents, request: proto::Edit) -> Outcome {
     documents.write(key, edit, options, reservation).await
 }
 
-/// Makes all edits in one commit, or none.
+/// Applies all edits in one commit, or none.
 async fn write_all(documents: &Documents, requests: Vec<proto::Edit>) -> Result<Vec<Outcome>, ConnectError> {
     let count = requests.len();
     let bytes = requests.iter().filter_map(|request| request.edit.as_ref()).map(cost::edit).sum();
@@ -124,8 +126,8 @@ fn parse_edit(documents: &Documents, request: proto::Edit) -> Result<DocumentEdi
     let condition = match request.condition {
         None => Condition::Always,
         Some(edit::Condition::IfAbsent(absent)) if absent.as_default => Condition::AsDefault,
-        // Before its first sync, a node cannot know that the document is absent. `Initial` then writes a default, which
-        // loses against any write from another node.
+        // Before its first sync, a node cannot know that the document is absent. It then writes a *default*: a document
+        // that loses against any write from another node.
         Some(edit::Condition::IfAbsent(_)) => Condition::AbsentOrDefault,
         Some(edit::Condition::IfExists(_)) => Condition::Exists,
         Some(edit::Condition::IfVersion(version)) => Condition::Version(parse_version(&version)?),

@@ -1,5 +1,8 @@
 //! Queues each change for the peers that lack it.
 //!
+//! A *neighbour* is a connected peer. A *receipt* is a peer's confirmation that it has a document on its disk. The
+//! *hub* is the cluster that other sites have joined.
+//!
 //! # A sync, from one node to the next
 //! 1. [`Broadcast`] queues the key of a changed document for each neighbour. A neighbour on an eager link will get the
 //!    content, and one on a lazy link an announcement. [`crate::sync::broadcast`] explains the two.
@@ -10,7 +13,8 @@
 //! 4. On the other node, `engine/receive.rs` passes each frame to `neighbour/receive.rs`, which decodes it.
 //! 5. `neighbour/documents.rs` decides whether to take each document, and `replica/merge.rs` merges it.
 //! 6. `engine/receive.rs` forwards what was new to the other neighbours, which is step 1 again.
-//! 7. The receiver confirms what it has stored, and `neighbour/confirm.rs` on the sender passes that to `custody`.
+//! 7. The receiver confirms what it has stored. On the sender, `neighbour/confirm.rs` passes that to `Custody`, which
+//!    tracks the writes that no peer has confirmed yet.
 //!
 //! A push can be lost, and a queue can overflow. So neighbours also compare their hash trees from time to time, in
 //! `neighbour/compare.rs`. What differs joins the path at step 2.
@@ -30,7 +34,8 @@ use crate::sync::send_queue::{Classes, SendQueue, Since};
 use crate::sync::terms::Terms;
 use std::time::Duration;
 
-/// Most documents in [`Broadcast::written_alone`]. The comparison of hash trees finds any further documents.
+/// The maximum number of documents in [`Broadcast::written_alone`]. The comparison of hash trees finds any further
+/// documents.
 const MAX_WRITTEN_ALONE: usize = 1 << 16;
 
 /// The state of sending that belongs to no single connection.
@@ -108,13 +113,15 @@ impl Broadcast {
             if neighbour.flow().sends_with(key, bits) {
                 receivers.push(neighbour);
             } else if needs_receipt_from(neighbour, is_local) {
-                // The neighbour accepts no such change from this node, but it may have it from another.
+                // This node may not send the document to this neighbour. Another node may deliver it there, so this
+                // node still asks for a receipt.
                 neighbour.ask_about(key);
             }
         }
 
-        // With lazy push, a neighbour gets an announcement first. If all neighbours have lazy push, a local write would
-        // exist only on this node for half a second. So one neighbour gets the content at once.
+        // On a lazy link, a neighbour first gets an announcement, and requests the content only after a timeout. If all
+        // links are lazy, a local write would exist only on this node for about half a second. So one neighbour gets
+        // the content at once.
         if is_local
             && !receivers.iter().any(|neighbour| neighbour.gets_content())
             && let Some(neighbour) = receivers.first_mut()
@@ -159,7 +166,8 @@ impl Broadcast {
         }
     }
 
-    /// The commit of `key` has failed, so a transfer in pieces may be of a version that was never stored.
+    /// Restarts the unfinished transfers of `key` to absent peers after its commit has failed. A large document is sent
+    /// in pieces, and those may belong to a version that was never stored.
     pub(super) fn on_row_reverted(&mut self, key: &Key) {
         for queue in self.absent.queues() {
             queue.restart_transfer(key);
@@ -199,9 +207,10 @@ impl Broadcast {
 
 /// Whether this node needs a receipt from `neighbour` for a change that it may not send there.
 ///
-/// Only a neighbour that replicates everything that this node does is asked. A local write needs a receipt, because it
-/// counts as unsent until a peer confirms it. The change of a peer needs a receipt only from the hub, or from a
-/// neighbour that must acknowledge everything.
+/// This node asks only a neighbour that replicates everything that this node does. A local write needs a receipt,
+/// because it counts as unsent until a peer confirms it. A change that came from a peer is on another disk already, so
+/// it needs a receipt in only two cases. A site counts what its hub lacks, and a caller may wait until the neighbour
+/// has acknowledged everything.
 fn needs_receipt_from(neighbour: &Neighbour, is_local: bool) -> bool {
     neighbour.covers() && (is_local || neighbour.is_hub() || neighbour.must_ack_everything())
 }
@@ -213,5 +222,7 @@ fn can_replace(faster: &Neighbour, slower: &Neighbour) -> bool {
         return false;
     }
     let hold = &faster.flow().theirs().hold;
+    // `hold` is the set of documents that a peer says it replicates. If that is everything and `covers` is still false,
+    // permissions limit the peer or are not known yet, so its `hold` proves nothing.
     faster.covers() || (!hold.is_all() && hold.covers(&slower.flow().theirs().hold))
 }

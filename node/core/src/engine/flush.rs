@@ -1,7 +1,11 @@
 //! Ends a batch: runs the steps that depend on all of its inputs, and has the neighbours make their frames. If the
 //! commit of the batch fails, this module reverts the engine to the stored state.
 //!
-//! The *ledger* holds the engine's own records, such as its index of keys. It is committed together with the rows.
+//! - The *ledger* holds the engine's own records, such as its index of keys. It is committed together with the rows.
+//! - `Custody` tracks which rows of this node a peer has confirmed to be on its disk.
+//! - A *leftover* is a row that this node no longer replicates. In the *handoff*, the node drops each leftover once a
+//!   peer has confirmed it.
+//! - A *window* limits the bytes that may wait in the transport for one stream to a neighbour.
 
 use super::MeshEngine;
 use crate::base::ids::Key;
@@ -20,7 +24,8 @@ impl MeshEngine {
     ///
     /// # Errors
     /// A read of the ledger has failed. Then `outputs` has nothing to commit, no frame, and an error in place of each
-    /// answer that needs the ledger. Every batch ends like that until the driver can [reload](MeshEngine::reload) it.
+    /// answer that needs the ledger. Every batch ends like that until the driver has [reloaded](MeshEngine::reload) the
+    /// ledger.
     pub fn flush(&mut self, now: Now, rows: &dyn Rows, outputs: &mut Outputs) -> Result<(), ReadError> {
         self.clock.set_time(now, &mut self.local, &mut self.neighbours);
         if !self.ledger.has_failed() {
@@ -49,6 +54,7 @@ impl MeshEngine {
                 *answer = Err(failure.clone());
             }
         }
+        // The conclusion that a peer has every row may rest on an unreadable record too.
         self.local.custody.void_complete_copy();
     }
 
@@ -61,12 +67,15 @@ impl MeshEngine {
         }
         self.reconnect(batch.outputs);
         self.drop_leftovers(batch);
+        // This drops documents that the site may no longer read, if its hub has them.
         self.drop_hidden(batch);
 
         // These steps look at the result of all inputs, so they run once for each batch.
         self.broadcast.apply_priorities(&mut self.local, &mut self.neighbours, batch);
         self.first_sync.advance(&mut self.local.stage, &mut self.neighbours, &self.peers, &self.hold, now.uptime);
+        // This settles what a peer lacks if its disk may have lost rows that it had confirmed.
         self.review.review_doubts(&mut self.local, &self.neighbours);
+        // `Custody` updates large sets of rows in the background, about one page in each batch.
         self.local.custody.advance_sweeps(&self.local.replica);
         self.review.search_if_due(&mut self.local, &self.neighbours);
         self.local.replica.expire_quarantined(batch);
@@ -74,7 +83,8 @@ impl MeshEngine {
         self.report_site_budgets();
         self.report_completed(batch);
 
-        // Each peer is sent the number of the commit that its frames depend on, so the commit is numbered first.
+        // The frames tell each peer the number of this commit, so that the peer can notice if this node's disk later
+        // loses the commit. The number must therefore be assigned before the frames are made.
         self.local.custody.number_commit(batch.outputs);
         self.make_frames(batch);
         self.local.transactions.end_batch();
@@ -88,6 +98,7 @@ impl MeshEngine {
             }
             return;
         }
+        // The nodes of a site report to each other which writes have not reached their hub.
         self.hub_reports.exchange(&mut self.local, &mut self.neighbours);
         for neighbour in self.neighbours.values_mut() {
             neighbour.flush(&mut self.local, batch);
@@ -126,7 +137,8 @@ impl MeshEngine {
         }
     }
 
-    /// Corrects some of the rows that were dated by a wrong clock. Each is a new write.
+    /// Corrects the timestamps of rows that were written while the clock was behind. Each batch corrects a part of
+    /// those rows, and each correction counts as a new write.
     fn correct_dates(&mut self, batch: &mut PendingRows<'_>) {
         let mut has_changed_leftover = false;
         for (key, since) in self.local.replica.correct_some(batch) {
@@ -135,8 +147,7 @@ impl MeshEngine {
             self.broadcast.push_repair(&key, &since, &mut self.neighbours, self.local.uptime);
         }
         if has_changed_leftover {
-            // This node no longer replicates the row, and keeps it only until a peer has stored it. Peers have so far
-            // confirmed the uncorrected row, so the handoff starts again.
+            // Peers have so far confirmed only the uncorrected leftover, so the handoff starts again.
             self.local.custody.restart_handoff();
             self.neighbours.values_mut().for_each(Neighbour::restart_acks);
         }
@@ -152,8 +163,7 @@ impl MeshEngine {
         keys.retain(|key| !self.revert_row(key, rows));
         self.local.stage = self.first_sync.committed();
         self.count_leftovers();
-        // The handoff removes rows that this node no longer replicates. It is cancelled, so that a failing disk does
-        // not get one batch of removals after another.
+        // The handoff is cancelled, so that a failing disk does not get one batch of removals after another.
         if self.local.custody.cancel_handoff() {
             self.neighbours.values_mut().for_each(Neighbour::restart_acks);
         }
@@ -167,8 +177,9 @@ impl MeshEngine {
         let is_reverted = replica.revert(key, rows);
         let is_unchanged = before.is_some() && replica.index.version(key) == before;
         if !is_unchanged && replica.has_row(key) && !replica.is_dispensable(key) {
-            // Custody's record is for the state that was in memory. The stored one may even be newer: a reopened
-            // store can show rows of a batch that seemed lost.
+            // What `Custody` knows of this key applies to the row that was in memory. The stored row differs, and may
+            // even be newer, because a reopened store can show a batch that seemed lost. So it counts as a new write
+            // that no peer has confirmed.
             self.local.record_unconfirmed(key);
         }
         for neighbour in self.neighbours.values_mut() {
@@ -180,8 +191,9 @@ impl MeshEngine {
 
     /// Reduces `outputs` to the actions and answers that the driver must still deliver after their commit has failed.
     ///
-    /// Frames are dropped, because they may describe rows that were not stored. Neighbours get what they miss at the next
-    /// comparison. Dials and closes stay, and callers whose answers depend on the commit get `failure`.
+    /// Frames are dropped, because they may describe rows that were not stored. Neighbours get what they miss when they
+    /// next compare hash trees with this node. Actions that dial or close a connection stay, and callers whose answers
+    /// depend on the commit get `failure`.
     pub fn abort(&mut self, outputs: &mut Outputs, failure: &RequestError) {
         self.revert_ledger();
         for neighbour in self.neighbours.values_mut() {
@@ -200,7 +212,7 @@ impl MeshEngine {
         }
     }
 
-    /// The changes of the ledger in the last batch were not stored. A later batch repeats them.
+    /// Marks the ledger changes of the last batch as not stored, so that a later batch repeats them.
     pub fn revert_ledger(&mut self) {
         self.ledger.revert_batch();
         self.local.custody.on_unsaved();

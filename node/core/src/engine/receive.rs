@@ -51,7 +51,8 @@ impl MeshEngine {
             Event::Refused(key) => unconfirmed::on_refusal(&peer, &key, &mut self.local, &self.neighbours),
             Event::Lacks(keys) => self.local.custody.on_missing_rows(&peer, &keys, &self.local.replica),
             Event::LacksMost => {
-                // The missing rows are too many to be named, so the peer counts as one with a new store.
+                // The peer lacks too many rows to list them. If this node already suspects that the peer's disk has
+                // lost data, it now treats that disk as new, and stops trusting what the peer confirmed earlier.
                 self.local.custody.on_new_store(&peer);
                 self.review.resolve_doubt(&peer, Findings::Incomplete, &mut self.local, &self.neighbours);
             }
@@ -62,7 +63,7 @@ impl MeshEngine {
             Event::FormatHeldBack => self.hold_back_format(),
             Event::Leave => self.on_leave(peer),
             Event::Malformed => {
-                // The peer table dials the peer again later.
+                // This node closes the connection, and dials the peer again later.
                 self.local.counters.frames_malformed += 1;
                 self.peers.on_disconnected(conn, peer, false, uptime, &mut self.local.rng);
                 self.detach(peer, conn, CloseReason::Malformed, batch.outputs);

@@ -3,6 +3,9 @@
 //! A *row* is the stored record of one document. A document is of one of two kinds: a `latest` one is last-writer-wins,
 //! and a `full` one has an Automerge history and merges field by field.
 //!
+//! The *replica* is this node's copy of all documents, and a *neighbour* is a connected peer. A *batch* is the set of
+//! inputs that share one commit. The *ledger* holds the engine's own records, such as its index of keys.
+//!
 //! # A write, from the API to the disk
 //! 1. The driver passes the call to [`MeshEngine::handle`], as [`Input::Write`](crate::Input::Write).
 //! 2. This file checks that the node may make the write.
@@ -37,7 +40,7 @@ use rand::RngCore as _;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Most bytes of the documents that one atomic write changes. They are all in memory until the commit.
+/// The maximum total bytes of the documents that one atomic write changes. They are all in memory until the commit.
 const MAX_ATOMIC_BYTES: usize = 8 << 20;
 
 /// What one edit of an atomic write has done.
@@ -48,7 +51,7 @@ struct EditResult {
 }
 
 impl MeshEngine {
-    /// Makes one edit. The reply has the version of the row, even if the edit has changed nothing.
+    /// Applies one edit. The reply has the version of the row, even if the edit has changed nothing.
     pub(super) fn write(
         &mut self,
         key: &Key,
@@ -61,7 +64,7 @@ impl MeshEngine {
         Ok(Reply::Written(self.local.replica.index.version(key)))
     }
 
-    /// Makes all of `edits` in their order, or none.
+    /// Applies all of `edits` in their order, or none.
     pub(super) fn write_all(
         &mut self,
         edits: &[DocumentEdit],
@@ -90,7 +93,7 @@ impl MeshEngine {
         Ok(Reply::WrittenAll(versions))
     }
 
-    /// Makes `edits` in their order, until one fails.
+    /// Applies `edits` in their order, until one fails.
     fn edit_rows(
         &mut self,
         edits: &[DocumentEdit],
@@ -110,8 +113,8 @@ impl MeshEngine {
         Ok(results)
     }
 
-    /// Records the last edits of these documents as one transaction. Other nodes then mark the documents as incomplete
-    /// until all of the edits have arrived.
+    /// Records that an atomic write has just changed `keys`, as one transaction. Other nodes then mark the documents as
+    /// incomplete until all of the edits have arrived.
     fn record_transaction<'a>(&mut self, keys: impl Iterator<Item = &'a Key>, batch: &PendingRows<'_>) {
         let Local { replica, transactions, rng, .. } = &mut self.local;
         let mut edits = Vec::new();
@@ -133,6 +136,7 @@ impl MeshEngine {
             return;
         }
         let (_, Timestamp(first_time)) = edits[0];
+        // The first closure gives the first transaction id of this process. Later ids count up from it.
         transactions.add_own(edits, || rng.next_u64() ^ first_time, |key| replaced.contains(key));
     }
 
@@ -145,15 +149,17 @@ impl MeshEngine {
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, RequestError> {
         if !self.hold.has(key) {
-            // A partial replica does not know the present state of such a document.
+            // This node is a partial replica that does not replicate the document, so it does not know its present
+            // state.
             return Err(RequestError::not_held(key));
         }
         if options.condition == Condition::AbsentOrDefault && self.local.stage == Stage::Done {
-            // `Initial` normally writes a default: a document that loses against any write from another node. After its
-            // first sync the node knows whether the document exists, so it makes an ordinary write.
+            // `AbsentOrDefault` normally writes a *default*: a document that loses against any write from another node.
+            // After its first sync the node knows whether the document exists, so it makes an ordinary write.
             options.condition = Condition::Absent;
         }
-        // A write that the hub or the other pods would refuse could never leave this node.
+        // The other pods, or the hub (the cluster that this site has joined), may not permit this write. It could then
+        // never leave this node, so the node refuses it at once.
         self.local.border.check_write(key).map_err(RequestError::NotPermitted)?;
         self.check_memory(key, edit)?;
 
@@ -202,8 +208,9 @@ impl MeshEngine {
         let replica = &mut self.local.replica;
         replica.write_after(missing);
         if matches!(edit, Edit::Merge { .. } | Edit::Update { .. }) {
-            // A patch of the earlier version is allowed if it will merge with the missing version like any concurrent
-            // edit. It lets the caller shorten a document that has become too large.
+            // This node may still store an earlier version. A patch of that one is allowed if it will merge with the
+            // missing version like any concurrent edit. The caller can use such a patch to shorten a document that has
+            // become too large.
             let merges_by_field = missing.kind == Kind::Full && !replica.is_replaced_whole(key, batch);
             if !(has_earlier_version && merges_by_field) {
                 return Err(quarantined);
@@ -233,7 +240,8 @@ impl MeshEngine {
     fn queue_for_neighbours(&mut self, key: &Key, changed: Changed, batch: &mut PendingRows<'_>) {
         let Some(since) = changed else { return };
         self.local.record_change(key, None, batch);
-        // If every neighbour refuses this write, the status must show that now, without waiting for `search_if_due`.
+        // If every neighbour refuses this write, the node's status must show that now, and not only after the next
+        // periodic search for refused writes.
         unconfirmed::review_refusals(Some(key), &mut self.local, &self.neighbours);
         self.broadcast.push_write(key, &since, &mut self.neighbours, self.local.uptime);
     }
@@ -241,7 +249,8 @@ impl MeshEngine {
 
 /// Write concerns: every neighbour is asked to acknowledge a document while a caller waits for that.
 impl MeshEngine {
-    /// A caller waits for a write concern until `deadline`.
+    /// Registers a caller that waits for a write concern until `deadline`, and asks the neighbours to acknowledge
+    /// `key`.
     pub(super) fn on_await(
         &mut self,
         request: RequestId,
@@ -256,7 +265,7 @@ impl MeshEngine {
         }
     }
 
-    /// Answers callers whose deadline has passed, and repeats requests.
+    /// Answers callers whose deadline has passed, and repeats the requests for acknowledgements that are still missing.
     pub(super) fn handle_concern_timers(&mut self, uptime: Duration, outputs: &mut Outputs) {
         if self.local.custody.handle_timers(uptime, outputs) {
             self.neighbours.values_mut().for_each(|neighbour| neighbour.request_concerns(&self.local));

@@ -5,6 +5,11 @@
 //! 3. Otherwise the two exchange the digests of the children of each bucket that differs, level by level.
 //! 4. For a small bucket, a node lists the keys and versions instead. The other sends what the list lacks, and requests
 //!    what differs.
+//!
+//! The *terms* of a node state which documents it replicates, and what its neighbour may read and write there. The
+//! terms of both give the *flow*: the documents that are replicated in each direction. The hash trees cover only the
+//! *shared* rows, which flow both ways. In its *first sync*, a new node fetches the documents that the mesh has
+//! already.
 
 use super::first_sync::StageReport;
 use super::pending::Signal;
@@ -25,7 +30,8 @@ use std::time::Duration;
 impl Neighbour {
     /// The root digest of what is shared with the peer.
     pub(crate) fn shared_root(&self, local: &Local) -> Digest {
-        // Until the terms have come, the flow is a guess, whose keys are not worth reading.
+        // Until the peer's terms have come, the flow is only a guess. The root of a partial flow requires reading its
+        // keys, which is not worthwhile for a guess.
         if self.connection.awaits_terms() && !self.flow().is_all() {
             return 0;
         }
@@ -43,21 +49,24 @@ impl Neighbour {
         let must_differ = self.is_a_disk_full(local) || self.connection.is_rationed() || is_deferred_refused;
         self.comparison.on_due(must_differ, &self.connection, local);
         let root = self.shared_root(local);
-        // A root that is pending already stays so, however long the window is full.
+        // This never withdraws a root that is pending already, however long that root waits to be sent.
         if self.comparison.decide_to_open(root, self.wants.is_due(), &self.queue, &self.connection, local.uptime) {
             self.pending.queue(Signal::Root);
         }
         if self.connection.awaits_terms() {
-            // The peer then repeats its terms.
+            // `KnownTerms` shows the peer that its terms have not arrived, so it repeats them.
             self.pending.queue(Signal::KnownTerms);
         }
         self.repeat_clock(local);
-        // The last report may have been dropped. On a thin link, only a fault is worth repeating.
+        // The last report of this node's disk state may have been dropped, so it is repeated. On a thin (slow or
+        // metered) link, only a fault is worth repeating.
         let has_had_fault = local.has_disk_failed || self.pending.has_reported_fault();
         if has_had_fault && (self.local_fault(local).is_some() || !self.connection.link().is_thin()) {
             self.report_disk(local);
         }
         self.ask_about_overdue(local);
+        // A site checks whether its hub has lost documents that the site may only read, as after a restore from a
+        // backup.
         self.confirmation.advance_audit(self.is_ready_for_questions());
     }
 
@@ -72,7 +81,8 @@ impl Neighbour {
         }
     }
 
-    /// The root digest of what is shared, if it is pending and waits for no documents.
+    /// Makes the frame with the root digest of the shared rows. Returns `None` if no root is pending, or if queued
+    /// documents must be sent first.
     pub(super) fn root_frame(&mut self, local: &Local) -> Option<Frame> {
         let is_pending = self.pending.has(Signal::Root);
         self.comparison.count_documents_first(is_pending, &self.queue, self.connection.link());
@@ -194,7 +204,8 @@ impl Neighbour {
         let scope = self.flow().shared().cloned();
         let shared = index.view(scope.as_ref());
         if after.is_none() {
-            // A new list of the bucket replaces what an earlier one has left to send.
+            // This frame begins a new list of the bucket. It supersedes the unsent differences that an earlier list
+            // revealed.
             self.comparison.unqueued.forget(bucket);
         }
         // The list covers the whole bucket, and this node has many times more rows in it. So the peer lacks nearly all
@@ -219,7 +230,8 @@ impl Neighbour {
                 events.push(Event::LacksMost);
                 break;
             }
-            // The peer is asked about an oversized document instead, and requests it once it has the memory.
+            // The peer has refused an *oversized* document for lack of memory, so this node does not send it again. It
+            // keeps asking for an acknowledgement, and the peer requests the document once it has the memory.
             if listed.contains_key(&key) || self.confirmation.is_oversized(&key) {
                 continue;
             }
@@ -244,8 +256,8 @@ impl Neighbour {
         for (key, theirs) in listed {
             let ours = local.replica.index.version(key).as_ref().map(version_prefix);
             let quarantined = local.replica.refused_version(key).as_ref().map(version_prefix);
-            // This node does not request a document whose local version the peer has refused for lack of memory. The
-            // two versions stay different, so the peer would send its own again with each comparison.
+            // This node does not request an oversized document. The peer cannot merge this node's version, so the two
+            // versions would still differ afterwards, and every comparison would fetch the peer's version again.
             if ours != Some(theirs) && quarantined != Some(theirs) && !self.confirmation.is_oversized(key) {
                 self.wants.add(key, self.connection.flow());
                 differing.push(key);
@@ -287,11 +299,11 @@ impl Neighbour {
 /// they [lost contact](crate::sync::newest) ("parted"). Each then sends what it has written since, which takes fewer
 /// bytes than finding those rows by a comparison.
 impl Neighbour {
-    /// The connection begins.
+    /// Prepares the exchange of samples on a new connection.
     pub(super) fn open_parting(&mut self, local: &Local) {
         self.parting.on_connected(local.newest.position());
-        // Documents that are pending already are rarely all that the peer lacks: some were on their way when the link
-        // failed.
+        // Documents that are queued already show that the two nodes have diverged, so the exchange begins at once. The
+        // queue is rarely all that the peer lacks, because other documents were on their way when the link failed.
         if !self.queue.is_empty() && self.can_estimate_parting(local) {
             self.parting.begin();
         }
@@ -311,7 +323,8 @@ impl Neighbour {
         self.parting.skips_root()
     }
 
-    /// The peer sent its sample, or its answer. After the answer, queues what was written since the two parted.
+    /// Handles the peer's sample, or the peer's answer to this node's sample. After the answer, this node queues what
+    /// it has written since the two parted.
     pub(super) fn on_sample(&mut self, local: &mut Local, rows: &[Sampled]) -> Option<Event> {
         if !self.connection.can_compare() {
             return None;
@@ -368,12 +381,13 @@ impl Neighbour {
         if !self.had_caught_up() && self.has_caught_up() {
             self.first_sync.on_caught_up();
             if !self.comparison.was_equal() {
-                // During its first sync this node alters its root on purpose, so that the peer keeps answering. The
-                // peer has not seen the true root yet.
+                // A peer says nothing about equal digests, but a node in its first sync needs an answer. So this node
+                // has sent a wrong root on purpose, and the peer has not seen the true one yet.
                 self.pending.queue(Signal::Root);
             }
         }
-        // The documents are here, so the peer need not hold back its deletes any longer.
+        // The peer offers its deletes only after the documents are compared. Those have all arrived, so this node asks
+        // it to begin.
         if self.connection.has_receipts() && self.first_sync.lacks_only_inbound() {
             self.deletes.prompt();
         }
@@ -426,7 +440,8 @@ impl Neighbour {
         StageReport { stage, has_sent_one_way: self.has_sent_one_way() }
     }
 
-    /// Whether the peer has what no comparison shows it: the collections that flow to it only, and the deletes.
+    /// Whether the peer has received what the comparison of shared rows does not cover: the collections that flow only
+    /// from this node to the peer, and the deletes.
     fn has_sent_one_way(&self) -> bool {
         let has_outbound = !self.flow().outbound().is_empty();
         if has_outbound && !self.confirmation.questions().has_finished_first_pass() {
@@ -435,7 +450,8 @@ impl Neighbour {
         if self.connection.has_receipts() {
             self.deletes.questions().has_finished_first_pass()
         } else {
-            // An earlier release is not sent the deletes. It waits for this only if a collection flows one way.
+            // A peer of an earlier release is not sent the deletes. It waits for this report only if a collection flows
+            // one way.
             has_outbound
         }
     }

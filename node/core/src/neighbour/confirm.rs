@@ -1,10 +1,15 @@
-//! Turns the answers of a neighbour into receipts for [`Custody`](crate::custody), and asks for those that are overdue.
+//! Turns the answers of a neighbour into receipts, and asks for those that are overdue. [`Custody`](crate::custody)
+//! uses the receipts to track which rows of this node are stored on another disk.
 //!
-//! - A *receipt* proves that a peer has a row on its disk.
+//! - A *receipt* proves that a peer has a row on its disk. One `Frame::Receipt` covers all recently sent documents.
+//! - A *question* asks about a single document or a bucket. The peer answers for a document with an *acknowledgement*,
+//!   which counts as a receipt, or with a *refusal*.
 //! - A *mark* counts changes and requests. An answer confirms no change after the mark of its request.
 //! - A *probe* asks the peer about a whole bucket of the hash tree.
 //! - The *flow* is the set of documents that are replicated with the peer, in each direction.
-//! - A *leftover* is a row that this node no longer replicates, and keeps only until a peer has stored it.
+//! - A *leftover* is a row that this node no longer replicates, and keeps only until a peer has stored it. Dropping it
+//!   then is its *handoff*.
+//! - A *drain* waits until peers have stored all rows of this node, so that the node can be removed.
 
 use super::{Event, Neighbour};
 use crate::base::ids::Key;
@@ -21,7 +26,8 @@ use crate::sync::unsent::{Mark, Obstacle};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Most overdue documents that a neighbour is asked about at a time: on a thin link, and on any other.
+/// The maximum number of overdue documents that a neighbour is asked about at a time: on a thin (slow or metered) link,
+/// and on any other.
 const MAX_OVERDUE_THIN: usize = 1 << 8;
 const MAX_OVERDUE: usize = 1 << 14;
 
@@ -89,14 +95,14 @@ impl Neighbour {
         self.is_settled() && self.obstacle().is_none() && !self.status.refuses_deferred()
     }
 
-    /// Runs when the flow to the neighbour is new. Asks about those unconfirmed writes that a comparison would not
-    /// find.
+    /// Asks about the unconfirmed writes that a comparison of hash trees would not find. Call it whenever the flow to
+    /// the neighbour has been set or has changed.
     pub(super) fn offer_unsent(&mut self, local: &Local) {
         let keys = if !self.connection.has_receipts() {
             // The peer runs an earlier release, which does not compare garbage-collected tombstones.
             self.unconfirmed_at(local, Mark::MAX, |key| local.replica.is_collected(key))
         } else if self.covers() && !self.flow().is_unrestricted() {
-            // The peer accepts these only from other nodes.
+            // This node may not send some documents to the peer, but another node may deliver them there.
             self.unconfirmed_at(local, Mark::MAX, |key| !self.flow().sends(key))
         } else {
             return;
@@ -114,7 +120,8 @@ impl Neighbour {
             self.restart_acks();
         }
         self.confirmation.repeat_refused(&self.connection, &self.queue);
-        // A new peer fetches everything by itself, and the end of that confirms all writes at once.
+        // A peer in its first sync fetches everything by itself. When it has finished, that confirms all writes at
+        // once.
         if self.stage() != Some(Stage::Done) && local.stage == Stage::Done && self.flow().is_all() {
             return;
         }
@@ -217,7 +224,8 @@ impl Neighbour {
         for (key, number, obstacle) in refusals {
             let before = local.replica.index.version(&key);
             if obstacle == Obstacle::Clock {
-                // The document may be due here too. After a failed read, the next scan expires it.
+                // The peer refuses because the document has expired by its clock. It may have expired by this node's
+                // clock too. If the row cannot be read now, the next scan for expired documents handles it.
                 local.replica.expire(&key, batch).unwrap_or_default();
             }
             if local.replica.index.version(&key) == before {
@@ -246,7 +254,8 @@ impl Neighbour {
 
     /// The peer has stored `key` as it was at the mark `as_of`.
     pub(super) fn accept_key(&self, local: &mut Local, key: &Key, as_of: Mark, outputs: &mut Outputs) {
-        // A leftover is handed over only to a peer that may write it here. Otherwise it could never come back.
+        // This node drops a leftover only if the peer is permitted to send it back. Otherwise the node could not get
+        // the document again if it later replicates it once more.
         let may_hand_over = self.is_leftover(key) && self.flow().may_take_over(key);
         let is_leftover = may_hand_over && self.is_receipt_verified(local, key);
         local.custody.accept_key(self.connection.peer(), key, as_of, is_leftover, outputs);
@@ -254,8 +263,9 @@ impl Neighbour {
 
     /// Whether the peer's receipt for `key` is reliable enough for a handoff.
     ///
-    /// Only an answer to a probe shows that the peer has verified its store. Until then it may answer from memory. The
-    /// probes confirm the row again later, except for a collected tombstone, which they do not cover.
+    /// A peer checks its disk for damage before it answers its first probe. Until then it answers from memory, so a
+    /// receipt is not enough, and a later probe confirms the row again. Probes do not cover garbage-collected
+    /// tombstones, so any receipt is accepted for those.
     fn is_receipt_verified(&self, local: &Local, key: &Key) -> bool {
         self.status.has_verified_store() || local.replica.is_collected(key)
     }
@@ -271,8 +281,8 @@ impl Neighbour {
         );
     }
 
-    /// The peer has stored the leftovers among `keys`. The probes start over if one changes, so the receipt is for its
-    /// present state.
+    /// Records that the peer has stored the leftovers among `keys`. The probes start over whenever a leftover changes,
+    /// so the receipt is for its present state.
     pub(super) fn accept_leftovers(&self, local: &mut Local, keys: &[Key], outputs: &mut Outputs) {
         let mark = local.custody.mark();
         for key in keys {
@@ -286,7 +296,8 @@ impl Neighbour {
         !self.flow().ours().hold.has(key)
     }
 
-    /// The roots are equal. That proves nothing about collected tombstones, because the index does not have them.
+    /// Records that the peer has all rows that flow both ways, because the two hash trees have the same root. That
+    /// proves nothing about garbage-collected tombstones, which are not in the trees.
     pub(super) fn accept_shared_rows(&mut self, local: &mut Local) {
         let flow = self.connection.flow();
         self.confirmation.on_equal_rows(|key| flow.shares(key) && !local.replica.is_collected(key));
@@ -297,7 +308,8 @@ impl Neighbour {
         }
     }
 
-    /// A neighbour that has answered every probe has all rows that it was asked about and has not refused.
+    /// Once the neighbour has answered every probe, records that it has all rows that it was asked about, except those
+    /// that it has refused.
     pub(super) fn check_complete(&self, local: &mut Local) {
         let questions = self.confirmation.questions();
         if !questions.is_complete() || self.unacknowledged() > 0 || self.confirmation.has_unlisted_refusals() {
@@ -399,7 +411,8 @@ impl Neighbour {
             && self.deletes.questions().is_complete()
     }
 
-    /// Whether both had the same documents on this connection, all changes since were sent, and the peer can store them.
+    /// Whether the peer should have everything, although it may not have confirmed that yet. The two nodes have
+    /// compared everything on this connection, all later changes were sent, and the peer can store them.
     fn is_only_receipt_missing(&self, uptime: Duration) -> bool {
         self.has_compared_everything()
             && self.is_settled()
@@ -412,7 +425,8 @@ impl Neighbour {
     /// Whether the neighbour has confirmed all documents that it should have. Documents that it may not read do not
     /// count.
     pub(super) fn is_up_to_date(&self, local: &Local) -> bool {
-        // A peer skips documents for a full node without queueing them, so an empty backlog proves nothing then.
+        // While this node's disk is full, the peer skips documents without queueing them, so an empty backlog proves
+        // nothing.
         if self.comparison.may_lack_documents() || self.local_fault(local).is_some() {
             return false;
         }
@@ -420,7 +434,7 @@ impl Neighbour {
             return false;
         }
         let unconfirmed = self.unconfirmed(local);
-        // Any other peer need not have every write.
+        // Only the hub, and a peer that replicates everything with this node, must have every write.
         let should_have_all = self.flow().is_all() || self.is_hub();
         if should_have_all && !unconfirmed.is_empty() {
             return false;
@@ -466,7 +480,8 @@ impl Answers for DrainAnswers<'_> {
         match self.neighbour.refusal(key) {
             None if is_earlier && replica.is_collected(key) => Some(Pending::EarlierRelease),
             None => None,
-            // This node may only read the document there. A later release confirms such documents.
+            // The peer lets this node read the document, but not write it. Only the peer's old release keeps it from
+            // confirming such a document.
             Some(Obstacle::Policy) if is_earlier && flow.may_read(key) && flow.receives(key) => {
                 Some(Pending::EarlierRelease)
             }

@@ -1,5 +1,9 @@
 //! Queues and sends the content of documents: small ones together in a frame, large ones in
 //! [pieces](crate::sync::pieces).
+//!
+//! The peer confirms what it has stored in two ways. One *receipt* covers all documents that were sent since the last
+//! one. An *acknowledgement* answers a *question* about a single document. A document that is skipped here is found by
+//! a later *comparison* of the two nodes' hash trees.
 
 use super::Neighbour;
 use super::full_disk::Share;
@@ -19,14 +23,14 @@ use std::time::Duration;
 /// queued again if another transfer is under way.
 const MAX_POSTPONED_BYTES: usize = 8 << 20;
 
-/// Most documents in one frame, because a local write at the peer waits until all of them are merged. The limit does
-/// not apply on links that compress frames, where saving bytes matters more.
+/// The maximum number of documents in one frame, because a local write at the peer waits until all of them are merged.
+/// The limit does not apply on links that compress frames, where saving bytes matters more.
 pub(super) const MAX_DOCS: usize = 32;
 
 /// The changes of one document that go into a frame.
 struct Selected {
     since: Since,
-    /// Whether they are all that was pending. Only then can a receipt follow.
+    /// Whether these are all pending changes of the document. Only then can the peer confirm its version.
     is_whole: bool,
 }
 
@@ -34,14 +38,15 @@ struct Selected {
 impl Neighbour {
     /// Queues a change with its content or as an announcement.
     pub(crate) fn push_change(&mut self, key: &Key, since: &Since, author: Option<Author>, uptime: Duration) {
-        // The writer of a change has it already, and may be behind a *thin* link, which is slow or metered.
+        // The node that wrote a change has it already, and may be behind a *thin* link, which is slow or metered. So it
+        // gets only an announcement, which lets it drop the change from its own queue for this node.
         let is_author = author.is_some_and(|author| self.connection.peer().0.starts_with(&author));
         // Announcements and questions take memory too, so they have the same limit as the queue.
         let pending = self.push.unannounced(uptime).max(self.confirmation.questions().pending_keys());
         if self.flow().sends(key) && !self.admits(key, pending) {
             return;
         }
-        // A document that is queued anyway leaves with this change too.
+        // If the document is in the queue already, this change is sent with it, even on a link that gets announcements.
         if (self.push.is_eager() && !is_author) || self.queue.contains(key) {
             self.enqueue(key, since.clone());
         } else if self.flow().sends(key) {
@@ -59,8 +64,8 @@ impl Neighbour {
         self.push.is_eager()
     }
 
-    /// Queues the changes of `key` after `since`, if this node may send the document to the peer. An existing entry
-    /// reaches further back, so it stays unless the whole document is queued now.
+    /// Queues the changes of `key` after `since`, if this node may send the document to the peer. If `key` is queued
+    /// already, that entry starts earlier in the history and includes these changes. Only `Since::Start` replaces it.
     pub(crate) fn enqueue(&mut self, key: &Key, since: Since) {
         if self.flow().sends(key) && self.admits(key, self.queue.len()) {
             self.confirmation.on_change(key, &self.connection);
@@ -79,7 +84,9 @@ impl Neighbour {
     /// Whether there is memory to queue `key`, given the number of `others` that wait for the peer. If not, the peer
     /// gets the document after the next comparison or probe.
     fn admits(&mut self, key: &Key, others: usize) -> bool {
-        // A comparison fills only a part of the queue, so that new writes and preferred documents pass its backlog.
+        // A comparison fills the queue up to `most_queued`. New writes may fill it to twice that, and *preferred*
+        // documents (those of urgent or high priority) to three times, so that a long comparison does not lock them
+        // out.
         if others < 2 * self.most_queued
             || (others < 3 * self.most_queued && self.queue.is_preferred(key))
             || self.queue.contains(key)
@@ -118,8 +125,8 @@ impl Neighbour {
         local: &mut Local,
         batch: &PendingRows<'_>,
     ) -> Option<Frame> {
-        // A comparison may have found more than the queue holds. Many are added at once, because the queue sorts them
-        // into the order of the store.
+        // A comparison may have found more documents than the queue holds. The queue is refilled in large portions,
+        // because it sorts its keys, so that the documents of one portion are read in the order of the store.
         if self.queue.len() <= self.most_queued / 4 {
             let shared = local.replica.index.view(self.connection.flow().shared());
             self.comparison.unqueued.refill(&mut self.queue, self.most_queued, shared);
@@ -167,9 +174,10 @@ impl Neighbour {
                 continue;
             }
 
-            // The record of sent documents keeps a comparison from sending them again. That matters on a *costly* link,
-            // which is thin or worth compressing, and on any link for a collection that is used as a message queue,
-            // whose traffic keeps the window full.
+            // While a document is on its way, a comparison finds it missing at the peer. This record prevents sending
+            // it again. It is kept for a *costly* link, which is thin or worth compressing. It is also kept for a
+            // collection that is used as a message queue, because its traffic keeps many documents on their way on any
+            // link.
             if self.connection.link().is_costly() || peat_names::is_queue(key.collection()) {
                 self.recent.record_sent(&key, since, version, local.uptime);
             }
@@ -196,8 +204,8 @@ impl Neighbour {
     /// Selects the changes to send of a document that was taken from the queue. Returns `None` if the peer gets none
     /// now.
     ///
-    /// The link may have used up its budget, and the peer may be full or unable to read the format. What is held back
-    /// is not queued again: a later comparison finds it.
+    /// This node holds a document back if a metered link lacks the traffic budget for it, if the peer lacks the disk
+    /// space or memory, or if the peer cannot read its format. It is not queued again: a later comparison finds it.
     fn select_changes(
         &mut self,
         key: &Key,
@@ -217,6 +225,7 @@ impl Neighbour {
             self.confirmation.on_withheld(key, local.custody.next_mark());
         }
         self.comparison.on_changes_skipped();
+        // The peer still gets a delete, but only as timestamps, without the history of the document.
         if let Share::Timestamps(since) = share {
             return Some(Selected { since, is_whole: false });
         }

@@ -1,4 +1,10 @@
 //! Answers requests for documents, and merges their content.
+//!
+//! - The *revision* of a row says which writes it contains: its Automerge heads, if any, and its timestamps. Its
+//!   *version* is a hash of the revision.
+//! - Each compaction or recreation of a document starts a new *generation* of its history.
+//! - A tombstone is *collected* when garbage collection has dropped its history and removed it from the hash tree.
+//! - An expiry is *premature* if the document is not yet due by the clock and the policy of this node.
 
 use super::content::payload_size;
 use super::transactions::Expected;
@@ -84,6 +90,8 @@ impl Neighbour {
         }
         if exchange.request && !is_quarantined {
             if exchange.send.is_some() && self.connection.link().is_thin() {
+                // On a slow or metered link, the request follows the content. The peer then knows all changes of this
+                // node, and sends only its own.
                 self.wants.add_after_content(key);
             } else {
                 self.wants.add(key, self.connection.flow());
@@ -103,7 +111,10 @@ impl Neighbour {
         events: &mut Vec<Event>,
     ) {
         for (key, version, payload) in docs {
+            // The payload may bring edits that an incomplete atomic write waits for.
             let expected = Expected::of(local, &key, version, &payload);
+            // *Deferred* documents have the lowest claim to disk space. A node that runs short asks the peer to hold
+            // them back.
             if payload.is_live() && is_deferred(&key) {
                 self.on_deferred(local, payload_size(&payload));
             }
@@ -175,8 +186,9 @@ impl Neighbour {
             && self.may_be_behind(local)
             && local.replica.is_due_on_arrival(key, &payload, batch)
         {
-            // The document has expired by its timestamp, but the peer's clock may be behind. This node stores nothing,
-            // not even a tombstone, because a later write on top of the tombstone would remove the peer's fields.
+            // The document looks expired here, but the peer's clock may be behind, so it may really be younger. This
+            // node stores nothing, not even a tombstone. With a tombstone, the next local write would recreate the
+            // document, and remove the fields that the peer still has.
             if let Some(catch_up) = self.first_sync.catch_up_mut() {
                 catch_up.on_document(key);
             }
@@ -218,7 +230,8 @@ impl Neighbour {
         if let Some(catch_up) = self.first_sync.catch_up_mut() {
             catch_up.on_document(key);
         }
-        // A delete takes effect without its history. The two rows become equal when both are collected.
+        // The history of this deleted document cannot be stored, but the delete needs only its timestamps. The row here
+        // then differs from the peer's, so this node collects it early, and has the peer do the same.
         if let Some(lifecycle) = tombstone {
             self.merge(local, key, version, Payload::Changes { lifecycle, changes: Vec::new() }, batch, events)?;
             if local.replica.collect_early(key, batch)?.is_some() {
@@ -270,7 +283,7 @@ impl Neighbour {
         } else if let Some(catch_up) = self.first_sync.catch_up_mut() {
             catch_up.on_document(key);
         }
-        // The broadcast skips the sender, so what it lacks after the merge is queued here.
+        // The broadcast skips the sender, so any changes that the sender lacks after the merge are queued here.
         if merged.sender_behind {
             self.enqueue(key, Since::Start);
             if self.flow().sends(key) {
@@ -282,10 +295,10 @@ impl Neighbour {
         Ok(())
     }
 
-    /// A peer that only sends this document, or that shuts down, asks later whether its version is stored here. If the
-    /// stored row cannot prove that, this node remembers the version in memory.
+    /// Remembers that the peer's `version` was merged, if the stored row cannot prove that. The peer will ask for an
+    /// acknowledgement of that version if the document flows only from there to here, or if the peer shuts down.
     fn record_merged(&mut self, local: &Local, key: &Key, version: Version, merged: &Merged) {
-        // A peer that shuts down accepts no more deletes from this node. Without this record, it would repeat its
+        // In those two cases the peer never receives this node's newer state. Without this record, it would repeat its
         // request for an acknowledgement for ever.
         if !self.flow().receives_only(key) && !local.custody.is_leaving(&self.connection.peer()) {
             return;
@@ -293,9 +306,9 @@ impl Neighbour {
         // The peer's version was older, or only a collected tombstone is left here.
         let is_collected = merged.changed.is_none() && local.replica.index.version(key).is_none();
         let is_hidden = merged.sender_behind || is_collected;
-        // A partly received history must not be acknowledged as complete. If other neighbours have sent the same older
-        // generation, a partial history may merge without gaps. In that case `containment` looks up the heads in the
-        // cached history instead.
+        // This node must not acknowledge a history of which it has only a part. The absence of gaps is no proof while
+        // an older generation is cached, because other neighbours may have filled them. No record is needed then:
+        // `Replica::containment` answers by looking up the peer's heads in that cache.
         let is_complete = !merged.gaps && !local.replica.has_older(key);
         if is_hidden && is_complete {
             self.replies.mark_merged(key, version);
@@ -356,8 +369,9 @@ impl Neighbour {
     ) {
         for (key, version) in theirs {
             if self.is_leftover(&key) && local.replica.deletes.has_plain_expiry(&key) {
-                // The row awaits handoff to a peer, and is counted as such until this node drops it. Collecting it
-                // would mark it as a row that no other disk needs.
+                // This node no longer replicates the row, and counts it among those that it must still hand to a peer.
+                // A collected expiry needs no other copy, so the node would never drop the row or remove it from that
+                // count.
                 continue;
             }
             // After a failed read, the next comparison names the tombstone again.
@@ -383,7 +397,7 @@ fn compare_revisions(
     if *ours == theirs {
         return Ok(Exchange::NOTHING);
     }
-    // A premature expiry on one side gives way to the document on the other.
+    // If one side has expired the document prematurely and the other still has it, the document wins.
     if local.replica.is_overridden_expiry(key, ours, &theirs, batch)? {
         return Ok(Exchange::REQUEST);
     }
@@ -415,9 +429,9 @@ fn compare_revisions(
     }
 }
 
-/// Whether a payload has only the new timestamps of a live document, and the changes to which they belong are
-/// missing here. They must not be merged alone: an earlier history would then count as written at that time. An
-/// empty document has no changes, which its version shows.
+/// Whether a payload has only the new timestamps of a live document, and this node lacks the changes that belong to
+/// them. Merging the timestamps alone would make the older content here look newly written. An empty document is the
+/// exception: it has no changes, which its version shows.
 fn lacks_content(
     local: &Local,
     key: &Key,

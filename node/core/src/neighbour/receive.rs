@@ -1,7 +1,9 @@
 //! Handles the frames of a neighbour.
 //!
 //! Handlers only change what is stored or pending. The flush makes the frames, from the state at that moment. A handler
-//! that fails because of the store does nothing more: the next comparison of roots repeats its work.
+//! that fails because of the store does nothing more: the next comparison of hash trees repeats its work.
+//!
+//! The *terms* of a node state which documents it replicates, and what its neighbour may read and write there.
 
 use super::Neighbour;
 use super::content::MAX_DOCS;
@@ -21,8 +23,9 @@ use crate::sync::frame::{Frame, FrameError, fingerprint};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// A frame of at least this size is probably part of a bulk transfer, during which the first sync postpones its
-/// questions. The threshold is lower on a thin (slow or metered) link, because frames are shorter there.
+/// A frame of at least this size is probably part of a bulk transfer. During such a transfer, a node in its first sync
+/// does not ask what it still lacks. The threshold is lower on a thin (slow or metered) link, because frames are
+/// shorter there.
 const BULK_BYTES: usize = 4 << 10;
 const THIN_BULK_BYTES: usize = 400;
 
@@ -39,13 +42,13 @@ pub(crate) enum Event {
     Refused(Key),
     /// The peer has shown that it lacks the present state of these rows.
     Lacks(Vec<Key>),
-    /// It lacks nearly all rows of a large bucket.
+    /// The peer lacks nearly all rows in a large bucket of the hash tree.
     LacksMost,
     /// A sibling, which is a peer in the same site, has discarded these rows.
     Discarded(Vec<(Key, Version)>),
     /// The set of documents that are replicated with this peer has changed.
     NewFlow,
-    /// The peer sent a report about the hub.
+    /// The peer has reported which writes of this site have not reached the hub, the cluster that the site has joined.
     HubReport,
     /// The peer sent its time.
     Clock,
@@ -106,8 +109,8 @@ impl Neighbour {
             frame = Frame::decode(whole);
         }
         match frame {
-            // A later release may send new kinds. Frames only add to what is known, and none needs an answer, so
-            // skipping one costs only time.
+            // A later release may send new kinds of frames. The sync does not depend on an answer to those, so skipping
+            // one costs only time.
             Err(FrameError::Unknown(_)) => local.counters.frames_unknown += 1,
             // A frame that was assembled from pieces must not be a piece itself.
             Ok(Frame::Piece(_)) | Err(FrameError::Short | FrameError::Trailing(_) | FrameError::Field(_)) => {
@@ -140,7 +143,8 @@ impl Neighbour {
             self.comparison.postpone(self.connection.link(), local.uptime);
         }
         if local.is_leaving && asks_for_receipt(&frame) {
-            // The peer would count the answer as a lasting copy, so it must learn of the shutdown first.
+            // The peer would take the answer as proof that its documents are safe on this node. So it must first learn
+            // that this node shuts down.
             self.announce_shutdown();
         }
         match frame {
@@ -180,6 +184,8 @@ impl Neighbour {
             Frame::Disk(Some(StorageFault::NoDeferred)) if self.status.refuses_deferred() => {}
             Frame::Disk(fault) => {
                 self.status.on_disk_report(fault);
+                // A peer whose disk fails may have dropped frames, so this node forgets which lists of atomic writes it
+                // has sent there.
                 self.transactions.on_frames_dropped();
                 self.resume_unless_full(local);
             }
@@ -210,6 +216,7 @@ impl Neighbour {
             Frame::Ack(acks) => self.on_acks(local, acks, batch.outputs),
             Frame::Collected(theirs) => self.on_collected(local, theirs, false, batch),
             Frame::CollectedEarly(theirs) => self.on_collected(local, theirs, true, batch),
+            // The rows were discarded because of the permissions of the sender's site, which concern no other site.
             Frame::Discarded(rows) if self.is_sibling() => events.push(Event::Discarded(rows)),
             Frame::Discarded(_) => {}
             Frame::Announce(theirs) => self.on_announce(local, theirs, batch.outputs),
@@ -229,7 +236,7 @@ const fn is_needed_after_pause(frame: &Frame) -> bool {
     matches!(frame, Frame::Clock(_) | Frame::ClockReport(_) | Frame::Transactions(_) | Frame::FormatHeldBack)
 }
 
-/// Whether the sender takes the answer to `frame` for proof of a copy.
+/// Whether the sender takes the answer to `frame` as proof that this node has stored its documents.
 const fn asks_for_receipt(frame: &Frame) -> bool {
     matches!(
         frame,

@@ -1,11 +1,14 @@
 //! Makes frames of everything that is pending for a neighbour.
 //!
-//! [`Work`] lists the kinds of frames, and [`Neighbour::is_due`] says which of them are pending. That one answer decides
-//! both whether a flush has anything to do and which frames it makes.
+//! [`Work`] lists the kinds of frames, and [`Neighbour::is_due`] says which of them are pending. A flush uses that
+//! function both to decide whether it has anything to do and to choose its frames.
 //!
 //! Small frames that find differences come first, then requests, then content. Urgent documents have a stream of their
 //! own. Each stream has a *window*, a limit on the bytes that may wait in the transport. The node makes no frames while
 //! the window is full, and continues when the transport has sent some.
+//!
+//! A *comparison* finds differences by the hash trees of the two nodes (`compare.rs`). A *question* asks the peer
+//! whether it has stored something (`confirm.rs`).
 
 use super::Neighbour;
 use super::pending::Signal;
@@ -16,7 +19,7 @@ use crate::sync::frame::{Frame, fingerprint};
 use crate::sync::pieces::Assembly;
 use std::time::Duration;
 
-/// Most announcements, or garbage-collected tombstones, in one frame.
+/// The maximum number of announcements, or garbage-collected tombstones, in one frame.
 const MAX_ANNOUNCED: usize = 1024;
 /// Usual size in bytes of one announcement or tombstone.
 const ANNOUNCED_BYTES: usize = 40;
@@ -27,39 +30,71 @@ const ANNOUNCED_BYTES: usize = 40;
 /// missing from [`Work::any`], the compiler reports that it is never constructed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Work {
+    /// Announces that this node shuts down.
     Leave,
+    /// Reports that this node does not write document format 2, which earlier releases cannot read.
     FormatHeldBack,
+    /// Reports the time of this node.
     Clock,
+    /// States this node's *terms*: which documents it replicates, and what the peer may read and write here.
     Terms,
+    /// Sends a fingerprint of the peer's terms as this node knows them. The peer repeats them if they are outdated.
     KnownTerms,
+    /// Reports how far this node is with its first sync.
     FirstSync,
+    /// Reports that this node's disk is full or fails, or works again.
     Disk,
+    /// Lists rows that this node has removed because the hub does not permit them to its site.
     Discarded,
+    /// Reports to a node of the same site which writes have not reached the hub.
     HubReport,
+    /// Confirms all documents that have arrived since the peer's last `ReceiptRequest`.
     Receipt,
+    /// Answers an `AckRequest` for documents that this node will not store.
     Refusal,
+    /// Lists some of the newest rows, from which the two nodes estimate when they lost contact.
     Sample,
+    /// Asks the peer to push either the content of changes or only announcements.
     PushMode,
+    /// Reports how much of a large document has arrived, so that the peer continues there.
     PiecesReceived,
+    /// Opens a comparison with the root digest of the hash tree.
     Root,
+    /// Lists tombstones that this node has garbage-collected.
     Collected,
+    /// Sends the digests one level below a bucket of the hash tree that differs.
     Children,
+    /// Lists the keys and versions in a small bucket that differs.
     Keys,
+    /// Requests documents.
     Want,
+    /// Asks the peer to confirm at once all documents that were sent since the last such request.
     ReceiptRequest,
     /// Queues a request for the acknowledgement of every document.
     ListAll,
+    /// Confirms single documents that the peer has asked about.
     Ack,
+    /// Asks whether the peer has stored single documents.
     AckRequest,
+    /// Answers a `Probe`.
     ProbeResult,
+    /// Asks whether the peer has stored whole buckets of the hash tree.
     Probe,
+    /// Sends documents, or a piece of a large one.
     Content,
+    /// Lists the versions of changed documents, without their content.
     Announce,
+    /// Answers `EditsWanted`.
     EditsFound,
+    /// Asks about edits of atomic writes that have not arrived here.
     EditsWanted,
+    /// Answers `ProbeDeletes` and `Deletes`.
     DeletesResult,
+    /// Asks the peer to begin its own `ProbeDeletes`.
     DeletesPrompt,
+    /// Asks whether the peer has stored whole buckets of deletes.
     ProbeDeletes,
+    /// Sends the garbage-collected tombstones of buckets that differ.
     Deletes,
 }
 
@@ -73,9 +108,10 @@ impl Work {
         if stream == Priority::Urgent {
             return visit(Self::Ack) || visit(Self::AckRequest) || visit(Self::Content);
         }
-        // Before every answer, because the peer must not count on the copies of a node that shuts down.
+        // Before every answer. The peer takes an answer as proof of a lasting copy, so it must first learn that this
+        // node shuts down.
         visit(Self::Leave)
-            // Before the peer's first sync can end, so that a new peer does not start to write format 2 by itself.
+            // Before the peer's first sync can end, after which a new peer would start to write format 2 by itself.
             || visit(Self::FormatHeldBack)
             // Before the documents, because the peer may need this node's time to date its own documents. Urgent
             // documents do not wait for this frame.
@@ -84,7 +120,7 @@ impl Work {
             || visit(Self::KnownTerms)
             || visit(Self::FirstSync)
             || visit(Self::Disk)
-            // Before the requests and the comparison, which would bring those rows back.
+            // Before the requests and the comparison, which would bring the discarded rows back from the peer.
             || visit(Self::Discarded)
             || visit(Self::HubReport)
             || visit(Self::Receipt)
@@ -124,11 +160,11 @@ impl Work {
     }
 
     /// Whether `make_frame` must run for this kind even if it is not due, because it also updates some state:
-    /// - `FirstSync` ends the probes of deletes if there is no delete.
+    /// - `FirstSync` cancels `ProbeDeletes` if this node has no delete to ask about.
     /// - `Root` counts the documents that a comparison waits for, or forgets their number.
     /// - `AckRequest` advances the `Mark`, the counter that orders changes and requests.
-    /// - `Content` renews the shares of the classes in the queue.
-    /// - `Announce` extends the time for which announced changes count as backlog.
+    /// - `Content` starts a new round in the queue, which takes documents of each priority in a fixed ratio.
+    /// - `Announce` extends the time for which announced changes count as not yet delivered.
     #[inline]
     const fn always_runs(self) -> bool {
         matches!(self, Self::FirstSync | Self::Root | Self::AckRequest | Self::Content | Self::Announce)
@@ -194,8 +230,8 @@ impl Neighbour {
     }
 
     fn send(&mut self, priority: Priority, frame: &Frame, local: &Local, outputs: &mut Outputs) {
-        // The peer may count almost any frame as proof that this node stores a document. So this node first names its
-        // last commit: if its disk later loses that commit, the peer knows that the proof is void.
+        // The peer may count almost any frame as proof that this node stores a document. So this node first sends the
+        // number of its last commit. If its disk later loses that commit, the peer knows that the proof is void.
         if self.names_commits()
             && let Some(name) = self.streams.name_commit(priority, local.custody.history())
         {
@@ -304,7 +340,8 @@ impl Neighbour {
             Work::Terms => {
                 self.pending.remove(Signal::Terms);
                 let terms = connection.flow().ours().clone();
-                // Earlier releases know only permissions.
+                // Earlier releases cannot decode `Frame::Terms`, so `Frame::Permissions` is used wherever it says
+                // enough.
                 Some(if terms.are_plain() { Frame::Permissions(terms.permissions) } else { Frame::Terms(terms) })
             }
             Work::KnownTerms => {
@@ -342,6 +379,7 @@ impl Neighbour {
                 self.comparison.keys_frame(shared, connection.frame_bytes())
             }
             Work::Want => {
+                // When the traffic budget of a metered link runs low, only documents of higher priority may cross it.
                 if connection.is_rationed() {
                     self.wants.retain(|key| self.queue.passes(key, connection.allowance()));
                 }
@@ -368,7 +406,7 @@ impl Neighbour {
         }
     }
 
-    /// Most announcements, or collected tombstones, in one frame on this link.
+    /// The maximum number of announcements, or garbage-collected tombstones, in one frame on this link.
     fn max_announced(&self) -> usize {
         MAX_ANNOUNCED.min(self.connection.frame_bytes() / ANNOUNCED_BYTES)
     }

@@ -1,9 +1,15 @@
 //! Merges a document that a peer sent, from its arrival ([`Replica::merge`]) to the new row.
 //!
-//! The heads, the last edit and the last delete only grow, so messages give the same row in any order. Each compaction
-//! of a history starts a new *generation*, and the higher of two generations wins. Changes that only the lower one has
-//! are rebased onto it, unless a delete has seen them; see [`crate::docs::compaction`]. A write that keeps the time to
-//! live does not move the last edit, but can still win over a delete; see [`super::kept_ttl`].
+//! A `full` document has an Automerge history and a `Lifecycle`, which holds the timestamps of its last edit and last
+//! delete. A merge takes the union of the changes and the later of each timestamp (`join`), so the order in which
+//! messages arrive does not matter. A write that keeps the time to live does not move the last edit, but can still win
+//! over a delete; see [`super::kept_ttl`].
+//!
+//! Each compaction of a history starts a new *generation*, and the higher of two generations wins. Changes that only
+//! the lower one has are rebased onto it, unless a later delete has removed them; see [`crate::docs::compaction`].
+//!
+//! A tombstone is *collected* when garbage collection has dropped its history. A *correction* is a change that the
+//! merging node adds if the merge gave a value that nobody wrote.
 
 use super::expiry::LastWrite;
 use super::kept_ttl::{last_change, last_of_encoded, may_hide_later_write};
@@ -52,8 +58,8 @@ impl Replica {
         check_text(&payload)?;
         self.correct_date(key, batch)?;
 
-        // The two nodes expire documents by their own clocks. Both sides are judged by the clock here before they
-        // merge.
+        // Each node expires documents by its own clock. So this node first applies its own clock and policy to the
+        // payload, which may turn out to have expired.
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
         let payload = self.expiry.expire_on_arrival(&policy, payload);
         self.observe_timestamps(&payload)?;
@@ -82,18 +88,20 @@ impl Replica {
         Ok(merged)
     }
 
-    /// Whether a peer's tombstone is too old to be merged into the later document here. If the peer asks for an
-    /// acknowledgement of such a tombstone, it gets a refusal, unless its release is too old to correct a wrong
-    /// timestamp.
+    /// Whether this node ignores a peer's tombstone. It does if the tombstone is of an expiry so long ago that it is
+    /// due for collection, and the document here was written later. The old fields must not merge with the new ones.
+    ///
+    /// If the peer asks for an acknowledgement of such a tombstone, this node refuses. A peer of an earlier release
+    /// accepts no refusal, and gets the acknowledgement.
     pub(super) fn ignores_tombstone(&self, key: &Key, policy: &Policy, theirs: Lifecycle) -> bool {
         !theirs.is_live()
             && self.expiry.is_outdated(policy, theirs)
             && self.index.get(key).is_some_and(|ours| is_written_after(ours, theirs))
     }
 
-    /// Advances the hybrid logical clock to the peer's newest timestamp. A timestamp that is more than `MAX_DRIFT`
-    /// ahead of the wall clock is only counted. Rejects a document whose timestamps leave no room for later writes: no
-    /// put or delete could replace it.
+    /// Advances the hybrid logical clock to the peer's newest timestamp. The clock does not follow a timestamp that is
+    /// more than `MAX_DRIFT` ahead of the wall clock, and `timestamps_ahead` counts that case. Rejects a document whose
+    /// timestamps leave no room for later writes: no put or delete could replace it.
     fn observe_timestamps(&mut self, payload: &Payload) -> Result<(), ReplicaError> {
         let recreated_after = match payload {
             Payload::Changes { lifecycle, .. } => lifecycle.generation.recreated_after,
@@ -338,8 +346,8 @@ impl Replica {
         self.save_merged(key, ours, before, received.lifecycle, applied, batch)
     }
 
-    /// Corrects and saves a document to which the changes of a peer were applied, if anything is new. `before`: its
-    /// earlier heads.
+    /// Finishes a merge after the peer's changes were applied to `full`: adds any corrections, and saves the document
+    /// if anything is new. `before` has the heads from before the merge.
     fn save_merged(
         &mut self,
         key: &Key,
@@ -361,11 +369,13 @@ impl Replica {
         // An earlier head remains if the changes of the peer do not build on it.
         let is_concurrent = new_heads.len() < full.doc.heads().len();
         let mut corrected = reconcile::within_generation(&mut full.doc, ours.generation, &mut applied, rules.as_ref())?;
+        // One node may have expired and recreated the document, which removed its fields, while it stayed live on the
+        // other. The merge then restores those fields.
         let is_recreated = full.lifecycle.is_live() && full.lifecycle.tombstone.is_some_and(Timestamp::is_expiry);
         if is_recreated && rules.is_some() && !new_heads.is_empty() {
             let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
-            // A long history arrives in several frames. If an earlier frame has already brought the peer's timestamps,
-            // `ours` is no evidence that the document has lived on at this node.
+            // The timestamps in `ours` show whether the document stayed live here. But a long history arrives in
+            // several frames, and an earlier frame may have replaced them by the peer's. They show nothing then.
             let has_own_timestamps = ours.edited != theirs.edited || ours.tombstone < theirs.tombstone;
             let evidence = has_own_timestamps.then_some(ours);
             let outlives = |expired| evidence.is_some_and(|ours| self.expiry.outlives(&policy, ours, expired));
@@ -406,8 +416,11 @@ impl Replica {
         })
     }
 
-    /// Rebases the changes of an older generation onto the local history. The older history stays cached for a while: a
-    /// long one arrives in several frames, and a peer to which this collection does not flow back goes on editing it.
+    /// Rebases the changes of an older generation onto the local history.
+    ///
+    /// The older history stays cached for a while, because more of its changes may follow. A long history arrives in
+    /// several frames. And a peer that only sends this collection never receives the newer generation, so it goes on
+    /// editing the older one.
     fn merge_older_generation(
         &mut self,
         key: &Key,
@@ -470,6 +483,7 @@ impl Replica {
         let rules = self.correction_rules(key, batch)?;
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
         let outlives = |expired| self.expiry.outlives(&policy, ours.lifecycle, expired);
+        // The peer may have expired the document while it stayed live here. The local fields must then be carried over.
         let has_outlived_expiry = rules.is_some() && joined.tombstone.is_some_and(outlives);
         let mut carry_over = || {
             reconcile::across_generations(
@@ -524,7 +538,7 @@ impl Replica {
         Ok(Merged { changed: Some(Since::Heads(heads)), ..merged })
     }
 
-    /// Merges with a collected tombstone. An edit that the delete has not seen restores the document with the peer's
+    /// Merges with a collected tombstone. An edit that is later than the delete restores the document with the peer's
     /// history. A later delete is replicated like any other.
     fn merge_into_collected(
         &mut self,
@@ -549,7 +563,8 @@ impl Replica {
         Ok(Merged { sender_behind, ..Merged::default() })
     }
 
-    /// Creates a document that a peer sent. `replaces_live`: readers saw a document of another kind until now.
+    /// Creates a document that a peer sent. `replaces_live` says whether readers saw a document of another kind until
+    /// now.
     fn create(
         &mut self,
         key: &Key,
@@ -568,7 +583,7 @@ impl Replica {
         let mut full = Full::new(self.actor, lifecycle);
         let Applied { added, document, gaps, .. } = full.doc.apply(changes)?;
         if gaps || is_incomplete(&full.doc, lifecycle) {
-            // Readers never see half a document. The peer sends all of it.
+            // Readers must never see half a document, so nothing is stored. `gaps` makes the caller request all of it.
             return Ok(Merged { changed: None, gaps: true, ..merged });
         }
         let text = document.map(|document| document.to_json());
@@ -598,7 +613,7 @@ impl Replica {
             return Merged { sender_behind: ours > Some(theirs.order()), ..Merged::default() };
         }
         let visible = match &loaded {
-            // A renewal changes only the timestamp.
+            // A put that only extends the lifetime leaves the text as it is, and readers get no event.
             Some(Loaded::Latest(ours)) => ours.text != theirs.text,
             Some(loaded @ (Loaded::Full(_) | Loaded::Collected(_))) => theirs.text.is_some() || loaded.is_live(),
             None => theirs.text.is_some(),
@@ -623,7 +638,8 @@ impl Replica {
         Ok(self.expiry.is_overridden_expiry(&policy, revision.into(), other.into()))
     }
 
-    /// Whether everything of an older generation, `theirs` up to `heads`, was rebased here or is deleted.
+    /// Whether this node needs nothing more of a peer's older generation, which has the lifecycle `theirs` and these
+    /// `heads`. That holds if the changes up to `heads` were rebased here, or if a later delete has removed them.
     pub(crate) fn has_merged_older(&self, key: &Key, ours: Lifecycle, theirs: Lifecycle, heads: &[ChangeHash]) -> bool {
         let is_deleted = !survives(theirs, ours) && !may_hide_later_write(theirs, ours);
         is_deleted || self.older.knows(key, theirs.generation, heads)
@@ -648,6 +664,7 @@ fn check_text(payload: &Payload) -> Result<(), RowError> {
 }
 
 fn is_readable(text: &str) -> bool {
+    // A leading space marks the text of an encrypted row, so no other text may begin with one.
     encrypted::envelope(text).is_some() || (!text.starts_with(' ') && Document::parse(text).is_ok())
 }
 

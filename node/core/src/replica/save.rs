@@ -1,4 +1,7 @@
 //! Turns changed documents into rows and history records, and updates index, cache and deadlines with them.
+//!
+//! The history of a `full` document is stored as a sequence of *records*. The first may be a *saved document*, which is
+//! Automerge's compressed encoding of a whole history. Each further record has changes that were appended since.
 
 use super::Replica;
 use super::loaded::{Full, Latest, Loaded};
@@ -23,7 +26,8 @@ pub(super) struct FullRow {
 }
 
 impl Replica {
-    /// Saves a `full` document with the new changes `added`. `text`: its JSON, if the caller has that already.
+    /// Saves a `full` document with the new changes `added`. The caller passes its JSON as `text` if it has that
+    /// already.
     pub(super) fn save_full(
         &mut self,
         key: &Key,
@@ -37,7 +41,8 @@ impl Replica {
         let text = full.lifecycle.is_live().then(|| text.unwrap_or_else(|| full.doc.document().to_json()));
         let mut layout = HistoryLayout { has_format_2: full.doc.has_format_2, ..full.layout };
         if !added.is_empty() && self.memory.check_fits(full.doc.weight().to_apply()).is_err() {
-            // Appended changes take more memory to load than a saved document, so it is saved again.
+            // Appended changes take more memory to load than one saved document, and would exceed the memory budget
+            // here. So the whole history is encoded again as a saved document.
             layout = layout.with_full_save();
         }
         let row = FullRow { revision: full.revision(), layout, text, visible };
@@ -45,8 +50,8 @@ impl Replica {
         self.cache.put(key, full.doc);
     }
 
-    /// Saves a document that consists of its first change. It is loaded only when it is edited.
-    /// `replaces_live`: readers saw a document of another kind until now.
+    /// Saves a document that consists of its first change, without loading it into Automerge. `replaces_live` says
+    /// whether readers saw a document of another kind until now.
     pub(super) fn save_initial(
         &mut self,
         key: &Key,
@@ -83,9 +88,11 @@ impl Replica {
         // change event and its history records.
         let pending = batch.outputs.writes.remove(key);
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);
+        // A history of long values is no smaller as a saved document, and takes long to compress.
         let shrinks = !doc.is_some_and(|doc| self.keeps_changes(doc));
         let encode_all = |added| self.whole_history(doc, added);
         let history = layout.add(added, pending.and_then(|write| write.history), shrinks, encode_all);
+        // The engine sets `is_local` and `place` of the write later, where they apply.
         let row = row::encode(&revision, layout, text.as_deref());
         self.record_row(key, &revision, text.is_some(), row.len());
         batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false, place: 0 });

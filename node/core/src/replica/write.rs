@@ -1,5 +1,10 @@
 //! Writes of local applications: put, patch, delete. The replica writes only the fields that differ, unless a patch
 //! *asserts* its fields. An asserted field is written even if its value stays, so that it wins over earlier writes.
+//!
+//! - A *default* is a document that loses against any other write or delete.
+//! - Timestamps come from a hybrid logical clock (HLC): a wall time and a counter.
+//! - The functions return `Changed`: `None` if nothing has changed, or else the point in the document's history after
+//!   which neighbours lack changes.
 
 use super::budget::Content;
 use super::expiry::{LastWrite, lifetime};
@@ -56,7 +61,8 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         self.check_condition(key, condition, batch)?;
-        // The write gets a timestamp after that of the row, so a date from a wrong clock is corrected first.
+        // If the row was written while the clock was wrong, its timestamp may still need a correction. That comes
+        // first, because the timestamp of this write must follow that of the row.
         self.correct_date(key, batch)?;
         // The policy of a collection is a document too, with its own way to merge.
         match edit {
@@ -105,12 +111,14 @@ impl Replica {
             Edit::Delete => self.delete(key, condition, batch),
         }?;
         if changed.is_some() {
+            // If the clock may be behind, the replica remembers the write, to correct its timestamp later.
             self.record_undated(key, batch);
         }
         Ok(changed)
     }
 
-    /// Applies `update` to the document. That takes two changes if it has a [first step](Update::first_step).
+    /// Applies `update` to the document. Some updates take two changes, for example removing an element from a set and
+    /// adding it again. [`Update::first_step`] gives the document after the first change.
     fn update(
         &mut self,
         key: &Key,
@@ -138,16 +146,18 @@ impl Replica {
         // The first change has the increments and the asserted fields, so the second does not repeat them.
         let encoding = Encoding { asserted: None, ..plain };
         let second = self.put(key, Put { document: &document, patch, encoding, life }, batch)?;
-        // Neighbours lack both changes, so the earlier starting point counts.
+        // Neighbours lack both changes, so the result is the earlier of the two points in the history.
         Ok(if second == Some(Since::Start) { second } else { first.or(second) })
     }
 
-    /// The time to live with which a write keeps the expiry that an earlier one has set. None if there is none.
+    /// The time until the stored document expires by a time to live that an earlier write has set. A write with
+    /// `keeps_ttl` uses it as its own time to live. Returns `None` if there is no such expiry.
     fn remaining_ttl(&self, key: &Key, batch: &PendingRows<'_>) -> Result<Option<Ttl>, ReplicaError> {
         let Some(row) = self.row(key, batch)? else { return Ok(None) };
         let view = RowView::parse(&row)?;
         let Some(deadline) = view.revision.deadline(view.is_live()) else { return Ok(None) };
-        // Both are rounded down, so that many writes do not move the expiry out of its second.
+        // The deadline and the present time are each rounded down to whole seconds. The new deadline then falls into
+        // the same second as the old one, so repeated writes do not make it drift.
         let left = deadline.as_secs().saturating_sub(self.expiry.reached_since(view.revision.newest()).as_secs());
         Ok(Ttl::from_secs(left.max(1)))
     }
@@ -160,8 +170,8 @@ impl Replica {
             return Ok(false);
         }
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
-        // The error asks the caller to set a new time to live. A collection that forbids deletes would refuse that too,
-        // so the write is allowed there.
+        // On `true`, `write` fails with `Expired`, which asks the caller to set a new time to live. A collection that
+        // forbids deletes would refuse that too, so the write is allowed there.
         Ok(policy.document_lifetime().is_none() && policy.deletion != Deletion::Immutable)
     }
 
@@ -223,15 +233,16 @@ impl Replica {
         if last.ttl != life.ttl {
             return true;
         }
-        // An application keeps a document alive by putting it again. Only some of those puts are written.
+        // An application keeps a document alive by putting it again. Each renewal costs a commit and traffic, so the
+        // replica skips a put that comes soon after the last write.
         lifetime.is_some_and(|lifetime| self.clock.time() >= last.newest.wall() + lifetime / RENEWALS_PER_LIFETIME)
     }
 
     /// The timestamp of a put with this time to live, which follows the `last` write or delete of its document.
     ///
-    /// The timestamp is [marked](Timestamp::shortens_life) if an earlier version may outlive this one. Without the
-    /// mark, a node that still has the earlier version could consider the expiry of this one premature, and keep the
-    /// document.
+    /// The timestamp is [marked](Timestamp::shortens_life) if an earlier version may expire later than this one. A node
+    /// that has only the earlier version needs the mark when it receives the expiry of this one. Without the mark, it
+    /// would judge by the longer lifetime, conclude that the expiry came too early, and keep the document.
     fn timestamp_of_put(
         &mut self,
         key: &Key,
@@ -247,7 +258,7 @@ impl Replica {
             return Ok(stamp);
         };
         let end = stamp.wall() + new_lifetime;
-        // A delete may hide a version with any lifetime.
+        // After a delete, the lifetime of the deleted version is unknown, so it may be longer than the new one.
         let follows_delete = !last.newest.is_expiry() && self.deletes.binding().has(key);
         let is_outlived = lifetime(&policy, last).is_none_or(|lifetime| last.newest.wall() + lifetime > end);
         // The mark is the highest bit of the HLC counter. In a timestamp that is ahead of the clock, that counter
@@ -259,7 +270,7 @@ impl Replica {
         Ok(stamp)
     }
 
-    /// Returns `document` with each unchanged number in its stored notation, such as `2.0` for `2`. Returns None if
+    /// Returns `document` with each unchanged number in its stored spelling, such as `2.0` for `2`. Returns `None` if
     /// `document` can be written as it is.
     fn respell(
         &self,
@@ -281,8 +292,8 @@ impl Replica {
         }
         let stored = if text.is_some() { self.document(key, batch)?.unwrap_or_default() } else { Document::default() };
         let respelled = document.spelled_as(&stored, rules);
-        // A `latest` document is replaced whole. So the stored spelling is used only if it makes the new document equal
-        // to the stored one.
+        // A put that changes a `latest` document replaces all of it, so the caller's spelling is kept. The stored
+        // spelling serves only to recognize a put that changes nothing.
         let is_replaced = view.is_some_and(|view| view.kind == Kind::Latest && !view.revision.is_default());
         Ok((!is_replaced || respelled == stored).then_some(respelled))
     }
@@ -300,8 +311,8 @@ impl Replica {
             && (asserts || !default.is_same_default(document.to_json().as_bytes(), ttl))
             && self.begin_history(key, if life.is_kept { default.ttl } else { None }, batch)?
         {
-            // The row was a *default*, a document that loses against any other write. `begin_history` has turned it
-            // into a `full` document, which the put now edits. Neighbours lack all of that new history.
+            // The row was a default. `begin_history` has turned it into a `full` document, which the put now edits.
+            // Neighbours lack all of that new history.
             self.put(key, put, batch)?;
             return Ok(Some(Since::Start));
         }
@@ -375,7 +386,8 @@ impl Replica {
         let written = lifecycle.edited.unwrap_or_default();
         let lifecycle = Lifecycle { generation: Generation::recreated_after(lifecycle.tombstone), ..lifecycle };
         let text = document.to_json();
-        // A plain document is encoded directly, because building it in Automerge costs ten times as much.
+        // A document that needs neither merge rules nor the extra value types of document format 2 is encoded directly,
+        // because building it in Automerge costs ten times as much.
         if encoding.rules.is_empty()
             && !encoding.uses_format_2(document, false)
             && let Some(change) = initial_change::encode(document, self.actor, written).map_err(FullError::Shape)?
@@ -426,7 +438,7 @@ impl Replica {
 
         let is_same = written.is_none() && full.lifecycle.is_live();
         if is_same && !self.must_write_for_expiry(key, last_write, life, batch) {
-            // Loading has taken the document out of the cache.
+            // Loading has taken the document out of the cache, and no save will put it back.
             self.cache.put(key, full.doc);
             return Ok(None);
         }
@@ -439,7 +451,8 @@ impl Replica {
             full.lifecycle = Lifecycle { edited: Some(stamp), ttl, ..full.lifecycle };
         }
         let text = document.to_json();
-        // An asserted patch makes a change even if the text stays, and then readers get no event.
+        // An asserted patch adds a change to the history even if the text stays the same. Readers get no event for
+        // that.
         let visible = !is_same && (encoding.asserted.is_none() || !self.shows_text(key, &text, batch)?);
 
         let occasion =
@@ -447,8 +460,9 @@ impl Replica {
         // If compaction fails, the history continues as it is.
         let (added, since) = match self.compact(key, &mut full, occasion, batch) {
             Ok(true) => {
-                // Rebasing may reorder writes that have the same timestamp or go into the same list. The document is
-                // put again, so that readers see exactly what the caller wrote.
+                // Compaction has replaced the old changes by a snapshot, and replayed the recent ones on top of it.
+                // That may reorder writes that have the same timestamp or go into the same list. So the document is put
+                // again, and readers see exactly what the caller wrote.
                 if full.doc.changes() > 1 {
                     full.doc.put_as(document, stamp, &Encoding { increments: None, asserted: None, ..encoding })?;
                 }
@@ -456,7 +470,8 @@ impl Replica {
             }
             Ok(false) | Err(_) => (added, since),
         };
-        // 0.0 and -0.0 are equal, so a put does not replace one by the other. Only the document knows which is stored.
+        // 0.0 and -0.0 compare equal, so a put does not replace one by the other, and `text` may differ from the stored
+        // value. Given `None`, `save_full` builds the text from the Automerge document.
         let text = if text.contains("-0.0") { None } else { Some(text) };
         self.save_full(key, full, added, text, visible, batch);
         Ok(Some(since))
@@ -485,7 +500,8 @@ impl Replica {
             self.delete(key, condition, batch)?;
             return Ok(Some(Since::Start));
         }
-        // A write that has kept the time to live is later than the row shows, and may be from a clock that is ahead.
+        // The delete must be later than every write. A write with `keeps_ttl` does not update the row's timestamp, and
+        // may come from a clock that is ahead, so its timestamp is read from the history.
         let last_change =
             if view.revision.ttl().is_some() { self.last_stored_change(key, &view, batch)? } else { None };
         let last_write = view.revision.newest().max(last_change.unwrap_or_default());

@@ -6,12 +6,12 @@ use peat_node_messages::{Message, Request};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Most messages of one commit: enough to share the disk's latency, few enough that the first caller does not wait
-/// long.
+/// The maximum number of messages for one commit: enough to share the disk's latency, few enough that the first caller
+/// does not wait long.
 pub(super) const MAX_BATCH: usize = 512;
 
-/// Most messages other than calls in the inbox. Further messages stay in the driver's FIFO queue, where a call cannot
-/// overtake them.
+/// The inbox holds at most this many messages that are not calls. Further messages stay in the driver's FIFO queue,
+/// where a call cannot overtake them.
 const CAPACITY: usize = 4096;
 
 /// How long a turn works for peers while no calls come.
@@ -24,13 +24,15 @@ const SHORT_SLICE: Duration = Duration::from_millis(1);
 /// After this many turns without a call, the driver expects no call soon, and uses `LONG_SLICE`.
 const QUIET_TURNS: u32 = 100;
 
-/// A node with more peers is crowded. It gathers their messages, and publishes its view less often.
+/// Above this number of peers, the driver waits to gather messages before a turn, and publishes its snapshot of the
+/// node's state less often.
 pub(super) const FEW_PEERS: u32 = 250;
 
 /// How long the driver gathers messages for one turn, given the number of its `peers`.
 ///
-/// Each turn visits every peer. A gateway with ten times the sites therefore makes a tenth of the turns, and their cost for
-/// each site does not grow.
+/// The cost of a turn grows with the number of peers, because each turn visits every peer. The gathering time grows at
+/// the same rate, so a node with ten times the peers runs about a tenth of the turns, and the total cost stays about
+/// the same.
 pub(super) fn gathering_time(peers: u32) -> Duration {
     const FOR_EACH: Duration = Duration::from_micros(50);
     FOR_EACH * peers.saturating_sub(FEW_PEERS)
@@ -57,7 +59,8 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// Whether the turn has begun to handle the messages of peers. Further calls may arrive during that work.
+    /// Whether the turn has begun to handle the messages of peers. From then on the driver checks its queue before each
+    /// message, so that a new call can overtake the rest.
     pub(super) const fn works_for_peers(&self) -> bool {
         self.others > 0
     }
@@ -68,7 +71,9 @@ impl Inbox {
         self.calls.is_empty() && self.others.is_empty()
     }
 
-    /// Whether the driver may gather more messages: no caller waits for an answer, and the batch is not full.
+    /// Whether the driver may gather more messages: no caller waits for an answer, and the batch is not full. Any
+    /// message other than an event or a frame ends the wait, because its sender waits for an answer or for the driver
+    /// to stop.
     pub(super) fn may_wait(&self) -> bool {
         let is_of_peer = matches!(self.others.back(), Some(Message::Event(_) | Message::Frame { .. }));
         is_of_peer && self.calls.is_empty() && self.others.len() < MAX_BATCH

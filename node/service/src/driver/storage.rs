@@ -2,9 +2,12 @@
 //!
 //! While commits fail, callers get the error and no frame leaves. The driver does not retry a failed batch: callers
 //! know that their writes failed, and neighbours offer their documents again. Every [`PROBE_INTERVAL`] the driver
-//! writes some stored rows again unchanged, so the node notices by itself that the disk works again.
+//! *probes* the disk: it writes some stored rows again unchanged, so the node notices by itself that the disk works
+//! again. An empty store has no such rows, so the next document from a peer serves as its probe.
 //!
-//! A store that stays closed may still be readable. The node then goes on sending its documents, and can be drained.
+//! The *store* here is the node's database. After a failed commit it must be opened again, and until that succeeds it
+//! is *closed*. A closed store may still be readable. The node then goes on sending its documents, so it can still be
+//! *drained*: it can hand everything to its peers before it is removed.
 
 mod ledger;
 mod unsaved;
@@ -32,8 +35,8 @@ use tracing::{debug, error, info, warn};
 use unsaved::UnsavedWrites;
 use verifier::Verifier;
 
-/// Time between two probes while commits fail. After each failed commit the store is opened again, and readers wait for
-/// that.
+/// Time between two probes while commits fail. Probes are rare, because each failed one opens the store again, which
+/// blocks readers.
 const PROBE_INTERVAL: Duration = if cfg!(test) { Duration::from_millis(100) } else { Duration::from_secs(10) };
 
 /// The store with the state of its last commits.
@@ -45,26 +48,29 @@ pub(super) struct Storage {
     index_journal: Journal,
     pub(super) partitions: Partitions,
     metrics: Arc<DriverMetrics>,
-    /// Keys of failed batches that could not be read since. The disk may have kept their rows nevertheless.
+    /// The keys of failed batches whose rows the engine has not been able to read back yet. The disk may have kept
+    /// those rows despite the error.
     unverified: BTreeSet<Key>,
     /// The error for callers while the store is closed: it could not be opened again after a failed commit.
     closed: Option<RequestError>,
     /// Set by a failed commit. Cleared once a commit succeeds and no key is unverified.
     outage: Option<Outage>,
-    /// Empty unless the store is closed.
+    /// The engine's own writes, such as expiries, which stay in memory while the store is closed.
     unsaved: UnsavedWrites,
+    /// Checks the files of the store for damage, on a thread of its own. It has nothing to do with `unverified`.
     verifier: Verifier,
     new_ledger: NewLedger,
     /// Whether the engine waits to load its ledger again.
     has_ledger_failed: bool,
     /// The earliest time for that reload.
     next_reload: Option<Instant>,
-    /// Whether the engine has loaded its ledger while the store was closed. Once the store opens, it may reveal a batch
-    /// that this ledger lacks.
+    /// Whether the engine has loaded its ledger while the store was closed. Opening the store replays its journal,
+    /// which may recover the failed batch. The loaded ledger would lack that batch.
     has_loaded_closed_store: bool,
 }
 
-/// A ledger that was built at the start. Until the disk has space for it, rows are committed without it.
+/// The state of a ledger that the engine had to build from the rows at startup, because it could not load one. Until
+/// the disk has space for it, rows are committed without it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NewLedger {
     Unsaved,
@@ -113,7 +119,7 @@ impl Storage {
         })
     }
 
-    /// Loads the store. If that reads its rows, it quarantines those that are not sound.
+    /// Loads the store. If the store has to read all rows for that, it quarantines those that cannot be parsed.
     pub(super) fn load(&self) -> Result<(), StoreError> {
         self.store.load(&|key, row| RowSummary::read(key, row).is_ok())?;
         // Even without updates, this makes the indexes read the collection policies that define them.
@@ -134,7 +140,8 @@ impl Storage {
         Ok(())
     }
 
-    /// The engine has failed to read its ledger. It has dropped the batch, and loads the ledger again if that is due.
+    /// Handles a failed read of the ledger, after which the engine has dropped its batch. Makes the engine load the
+    /// ledger again, at most once in each `PROBE_INTERVAL`.
     pub(super) fn on_ledger_failure(
         &mut self,
         error: &ReadError,
@@ -188,7 +195,8 @@ impl Storage {
         [probe, reload].into_iter().chain(polls).flatten().min()
     }
 
-    /// Whether a frame must wait until the store is verified. [`Self::verified_frames`] returns it then.
+    /// Whether a frame must wait until the store has been checked for damage, because the peer may give up its own
+    /// copies after the answer. [`Self::verified_frames`] returns the frame after the check.
     pub(super) fn defers_frame(&mut self, input: &Input) -> bool {
         self.verifier.defers(input)
     }
@@ -215,7 +223,7 @@ impl Storage {
         if self.closed.is_some() {
             return !self.is_read_only() || has_documents;
         }
-        // After one failure the node still accepts documents, because an empty store has nothing else to probe with.
+        // After one failure the node still accepts documents, because an empty store needs one as its probe.
         let keeps_failing = self.outage.as_ref().is_some_and(|outage| outage.failures > 1);
         keeps_failing && has_documents
     }
@@ -351,14 +359,16 @@ impl Storage {
                 debug!(cause, "the store still cannot write");
                 self.commit_failed(&failure, engine);
             }
-            // Nothing is stored that could be written again, so the next document of a peer is the probe. `drops_frame`
-            // accepts it as long as there was only one failure, and peers send it unless they pause.
+            // The store is empty, so the next document from a peer is the probe. Peers hold documents back while this
+            // node reports a full disk, so the fault is cleared. The count of failures is reset to at most one, so that
+            // `drops_frame` accepts the document.
             None => {
                 engine.set_disk_fault(None);
                 self.outage = Some(Outage::new(failures.min(1)));
             }
         }
-        // A commit to a closed store opens it, and then fails. So only another probe shows whether it can write.
+        // A commit to a closed store opens it, but always fails, because opening may recover rows that the batch did
+        // not know of. So only a second probe shows whether the store can write.
         if was_closed && self.closed.is_none() {
             self.revert_unverified(engine);
             if let Some(outage) = &mut self.outage {
@@ -383,7 +393,7 @@ impl Storage {
     }
 
     fn commit_failed(&mut self, failure: &StoreError, engine: &mut MeshEngine) {
-        // The disk may have kept the rows nevertheless.
+        // The disk may have kept the rows despite the error. The indexes would lack them, so they are rebuilt.
         self.indexes.restart();
         // Once the store is closed, its errors no longer name the original cause, so the engine keeps the earlier
         // fault.
@@ -395,6 +405,7 @@ impl Storage {
             reason: format!("the store takes no writes until it can be opened again: {}", ErrorChain(failure)),
         });
         if self.closed.is_none() && std::mem::take(&mut self.has_loaded_closed_store) {
+            // The store is open again, and may have recovered a batch that the loaded ledger lacks.
             engine.invalidate_ledger();
             self.has_ledger_failed = true;
             self.next_reload = Some(Instant::now());

@@ -95,8 +95,8 @@ impl NodeHandle {
         }
     }
 
-    /// Checks or adds the signature if the document is a command, which the node's `CommandPolicy` requires to be
-    /// signed. Other edits pass through unchanged.
+    /// Checks or adds the signature if the document is a *command*, an instruction that an application will execute,
+    /// and the node's `CommandPolicy` requires one. Other edits pass through unchanged.
     fn authorize(&self, mut wanted: DocumentEdit) -> Result<DocumentEdit, HandleError> {
         if let Some(policy) = self.backend()?.policy_of(&wanted.key) {
             wanted.edit = policy.authorize(&wanted.key, wanted.edit)?;
@@ -130,7 +130,8 @@ impl NodeHandle {
     fn row_to_encrypt(&self, key: &Key, is_merge: bool) -> Result<Option<Row>, HandleError> {
         let backend = self.backend()?;
         let row = backend.store.read(key)?;
-        // A merge into a lost or quarantined document would drop its other fields. A put replaces them anyway.
+        // The document may exist although this node lacks its content, because the disk has lost it or the node has
+        // quarantined it. A merge would then drop its other fields. A put replaces them anyway.
         if is_merge {
             backend.check_not_missing(&Present(&*backend.store), key, row.is_some())?;
         }
@@ -166,6 +167,7 @@ impl EncryptedDocument<'_> {
 
     fn put(&self, document: &Document) -> Result<Edit, HandleError> {
         let encrypted = self.cipher.encrypt(self.key, document, self.view()?.as_ref())?;
+        // The cipher returns `None` only if the node has no encryption key.
         Ok(encrypted.map_or_else(|| Edit::Put(document.clone()), Edit::Encrypt))
     }
 
@@ -175,8 +177,8 @@ impl EncryptedDocument<'_> {
         let version = live.as_ref().map(|view| view.version);
         let if_unchanged = match (version, condition) {
             (Some(version), _) => Condition::Version(version),
-            // These two conditions already require an absent document. They are passed on, because they may also make
-            // the engine write a default, which loses against any write from another node.
+            // These two conditions already require an absent document. The engine must see them, because they may also
+            // make it write a *default*: a document that loses against any write from another node.
             (None, Condition::AbsentOrDefault | Condition::AsDefault) => condition,
             (None, _) => Condition::Absent,
         };
