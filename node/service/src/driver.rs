@@ -198,8 +198,8 @@ impl<N: Network> Driver<N> {
         let loading = Uptime::start();
         storage.load()?;
         if let Some(clock) = &mut config.clock_checkpoint {
-            // The engine expects the clock checkpoint to show the time at which the engine starts. So the driver adds
-            // the time that loading the store has taken.
+            // The checkpoint is the node's time as the previous process left it. The engine expects it to be advanced
+            // to the engine's own start, so the driver adds the time that loading the store has taken.
             clock.advance(loading.elapsed());
         }
         let now = Instant::now();
@@ -237,8 +237,9 @@ impl<N: Network> Driver<N> {
     fn run(mut self) {
         while self.receive() {
             self.metrics.health().begin_turn();
-            // A peer may give up its own copies after this node has answered certain frames. The driver has held those
-            // frames back until the store was checked for damage.
+            // Some frames ask this node to confirm what it stores, and the peer may drop its own copies after the
+            // answer. So the driver defers those frames until the store has been checked for damage. Here they return
+            // to the inbox.
             for frame in self.storage.verified_frames() {
                 self.inbox.push(Message::Event(frame));
             }
@@ -252,8 +253,8 @@ impl<N: Network> Driver<N> {
         }
     }
 
-    /// Waits for messages, but not past the engine's deadline, the next view or the next probe of the disk. Returns
-    /// false once all senders are gone.
+    /// Waits for messages, but only until the engine has a deadline, the view must be published, or the store needs
+    /// attention. Returns false once all senders are gone.
     fn receive(&mut self) -> bool {
         if !self.inbox.is_empty() {
             return true;
@@ -416,8 +417,9 @@ impl<N: Network> Driver<N> {
         if source == self.read_view_source {
             return;
         }
-        // The change log has no entry for rows that the engine discards. The engine changes a number in the ledger
-        // instead. A new number ends all watches, so that their clients read the documents again.
+        // The engine can *discard* a row that this site or pod may not read or write. Unlike a delete, that leaves no
+        // entry in the change log, so clients that watch for changes would miss it. The engine changes a number in the
+        // ledger instead. A new number ends all watches, and their clients read the documents again.
         let discards = match self.storage.store.ledger_record(DISCARD_RECORD) {
             Ok(record) => record.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes),
             // The number cannot be read. A random one counts as a change, which is safer than missing a discarded row.
@@ -431,8 +433,8 @@ impl<N: Network> Driver<N> {
 
     /// Persists, then sends, then answers. So neither a peer nor a caller learns of a write that a crash could undo.
     ///
-    /// `flushed` is the result of [`MeshEngine::flush`]. With `must_publish`, the driver publishes the view even if that
-    /// is younger than [`MAX_VIEW_AGE`].
+    /// `flushed` is the result of [`MeshEngine::flush`]. With `must_publish`, the driver publishes a new view even if
+    /// the last one is younger than [`MAX_VIEW_AGE`].
     fn apply(&mut self, mut outputs: Outputs, flushed: Result<(), ReadError>, must_publish: bool) {
         self.metrics.health().set_pending_calls(self.callers.len());
         let has_failed = !self.persist(&mut outputs, flushed);
@@ -443,7 +445,8 @@ impl<N: Network> Driver<N> {
             self.network.execute(action);
         }
 
-        // The view precedes the answers, so that a caller who has connected a peer finds it in the status.
+        // The driver publishes the view before it answers. So a caller that has connected a peer, and then requests the
+        // node's status, sees that peer.
         if must_publish || has_failed || self.view_published.elapsed() >= self.view_age() {
             self.publish_view();
         }

@@ -89,7 +89,8 @@ pub(crate) struct FjallStore {
     /// Whether [`FjallStore::raise_to_format_2`] has raised the format since then.
     is_format_raised: AtomicBool,
     folder: PathBuf,
-    /// The device and inode of its lock file, which fjall keeps open.
+    /// The device and inode of the lock file that fjall keeps open. `is_displaced` compares them with those of the file
+    /// that is in the folder now.
     lock_file: Option<(u64, u64)>,
     pub(crate) database: Database,
     pub(crate) rows: Keyspace,
@@ -238,9 +239,10 @@ impl FjallStore {
         self.set_meta([(META_ID, &id)])
     }
 
-    /// Adds a new store id to `batch`, and records `last` so that no sequence number up to it is assigned again. The
-    /// new id invalidates the positions of readers in the change log, which does not show the documents that
-    /// disappeared.
+    /// Adds a new store id to `batch`, and records `last` so that no sequence number up to it is assigned again.
+    ///
+    /// The store needs a new id when it quarantines rows, because the change log does not show that their documents
+    /// have disappeared. The new id invalidates the positions of readers in that log.
     pub(crate) fn replace_id(&self, batch: &mut OwnedWriteBatch, last: Seq) -> StoreId {
         let id = uuid::Uuid::new_v4().into_bytes();
         batch.insert(&self.meta, META_ID, id);
@@ -273,7 +275,8 @@ impl FjallStore {
         matches!(self.database.persist(PersistMode::Buffer), Err(fjall::Error::Poisoned))
     }
 
-    /// fjall's own numbers of the last batch with rows: in memory, and in tables.
+    /// The numbers that fjall has given to the newest batch of rows in the memtables, and to the newest one in the
+    /// tables.
     pub(crate) fn batches(&self) -> Batches {
         Batches {
             in_memory: self.rows.tree.get_highest_memtable_seqno(),
@@ -281,12 +284,14 @@ impl FjallStore {
         }
     }
 
+    /// Counts the rows in the keyspace `quarantine`. The history records in that keyspace do not count.
     pub(crate) fn quarantined_rows(&self) -> fjall::Result<u64> {
         let keys = self.quarantine.iter().map(Guard::key);
         keys.map(|key| key.map(|key| u64::from(codec::document_of_record(&key).is_none()))).sum()
     }
 
-    /// The last sequence number assigned: from the log, or from `meta` if that row was quarantined or removed.
+    /// The last sequence number assigned. The last entry of the log normally has it. If the row of that entry was
+    /// quarantined or removed, the entry is gone, and `meta` has the number.
     pub(crate) fn last_seq(&self) -> fjall::Result<Seq> {
         let noted = self.meta.get(META_LAST)?.and_then(|value| codec::unchecked_seq(&value)).unwrap_or(0);
         let Some(guard) = self.log.last_key_value() else { return Ok(noted) };
@@ -348,7 +353,7 @@ impl FjallStore {
             let seq = if write.visible { last + 1 } else { old };
             if write.visible {
                 last = seq;
-                // In the same batch: a document never has two log entries.
+                // The same batch removes the old entry, so that a document never has two log entries.
                 if old != 0 {
                     batch.remove(&self.log, old.to_be_bytes());
                 }
@@ -398,7 +403,7 @@ impl FjallStore {
         let mut entries = Vec::new();
         for guard in self.log.range(bounds).take(limit) {
             let (raw, value) = guard.into_inner()?;
-            // A damaged entry belongs to no document any more, or to one with a later entry.
+            // An entry that cannot be decoded identifies no document, so it is skipped.
             if let (Some(seq), Ok(key)) = (codec::unchecked_seq(&raw), Key::decode(&value)) {
                 entries.push((seq, key));
             }
@@ -453,7 +458,8 @@ impl FjallStore {
         batch.commit()
     }
 
-    /// Inserts an encoded row, and its log entry if the row is intact: otherwise its number may be damaged.
+    /// Inserts an encoded row. Only an intact row gets a log entry, because the sequence number of a damaged row may be
+    /// wrong.
     pub(crate) fn insert_row(&self, batch: &mut OwnedWriteBatch, key: impl Into<Slice>, value: impl Into<Slice>) {
         let key: Slice = key.into();
         let value: Slice = value.into();
@@ -478,7 +484,8 @@ impl FjallStore {
         [&self.rows, &self.history, &self.log, &self.meta, &self.quarantine]
     }
 
-    /// Writes all memtables to disk. Returns false if that takes longer than `limit`; the journal has the rest.
+    /// Writes all memtables to disk. Returns false if that takes longer than `limit`. Nothing is lost then, because the
+    /// journal still has the unwritten rows.
     pub(crate) fn write_out(&self, limit: Duration) -> fjall::Result<bool> {
         let keyspaces = self.keyspaces();
         for keyspace in keyspaces {

@@ -2,7 +2,8 @@
 //! constants in `db`, not by the data.
 //!
 //! The database is fjall, a log-structured merge tree. It appends each batch to a *journal*, keeps it in *memtables*,
-//! and later writes those to files called *tables*.
+//! and later writes those to files called *tables*. The store gives each change that readers can see a *sequence
+//! number*, its position in the change log.
 //!
 //! A failed write may leave the journal torn, so fjall then refuses all writes until the database is opened again. It
 //! calls that state *poisoned*. This module reopens the database at once. If that fails, it tries again at each
@@ -78,9 +79,11 @@ pub struct DiskStore {
     last: AtomicU64,
     /// See [`Store::seq_at_opening`].
     seq_at_opening: Option<Seq>,
-    /// A file outside the store's directory that records `last`. It stays if the store is replaced by an older copy.
+    /// A file outside the store's directory that records `last`. If somebody replaces the store by an older copy, this
+    /// file stays, and so reveals the loss at the next start.
     high_water: high_water::InDataDir,
-    /// Which process assigned which sequence numbers. An *incarnation* is the random id of one process.
+    /// Which process assigned which sequence numbers. An *incarnation* is the random id of one process. A restored
+    /// store assigns old numbers again, so only the two together identify a change.
     incarnations: Incarnations,
     usage: UsageCounter,
     /// See [`Footprint::garbage`].
@@ -143,7 +146,7 @@ impl DiskStore {
             db = rebuild::encrypt(db, &folder, keys)?;
         }
         remove_leftovers(&folder);
-        // With 0, this only reads the count.
+        // Raising the count to at least 0 changes nothing, so this call only reads it.
         let quarantined_stores = db.raise_quarantined_stores(0).map_err(StoreError::read)?;
         let seq_at_opening = db.last_seq().ok();
         Ok(Self {
@@ -173,7 +176,7 @@ impl DiskStore {
         })
     }
 
-    /// Runs `work` with the open database. Notes it if a part of the store turns out to be damaged.
+    /// Runs `work` with the open database. Records any damage that an error of `work` reveals.
     fn with_db<T>(&self, work: impl FnOnce(&FjallStore) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
         self.note_damage(work(db.as_ref().ok_or(StoreError::Closed)?))
@@ -200,7 +203,7 @@ impl DiskStore {
         value.map(|value| db.decode(key.as_bytes(), &value).map_err(corrupt)).transpose()
     }
 
-    /// Sets the result of [`Store::id`]. For callers that hold the database for writing.
+    /// Sets the result of [`Store::id`]. The caller must hold the write lock of `db`.
     fn set_id(&self, id: Option<StoreId>) {
         *self.id.lock().unwrap_or_else(PoisonError::into_inner) = id;
         self.is_closed.store(id.is_none(), Ordering::Release);
@@ -208,9 +211,10 @@ impl DiskStore {
 
     /// Closes the database and opens it again, which removes the torn end of its journal.
     ///
-    /// The first step writes a marker file, which makes the next opening rewrite and sync the journal. On a disk that
-    /// has become read-only that step fails, and the old database stays open for readers. They do not see the failed
-    /// batch, because it is in none of the database's tables.
+    /// After a failed `fsync`, Linux may count pages as written that are not on disk. So the first step writes a marker
+    /// file, which makes the next opening rewrite and sync the journal. On a disk that has become read-only that step
+    /// fails, and the old database stays open for readers. They do not see the failed batch, because it is in neither
+    /// the memtables nor the tables.
     fn reopen(&self) -> Result<(), StoreError> {
         let reopened = self.close_and_open();
         let reason = reopened.as_ref().err().map(|error| match error.disk_error() {
@@ -457,7 +461,8 @@ impl Store for DiskStore {
             return Err(failed(Box::new(Displaced)));
         }
         if self.needs_reopening() {
-            // A failed commit reopens the database itself. So either reopening failed, or a thread of fjall failed.
+            // A failed commit reopens the database at once. If the database is unusable here, either that attempt has
+            // failed, or a background thread of fjall has failed.
             self.damaged_parts.report_db_failure();
             self.reopen().map_err(|error| failed(Box::new(error)))?;
             // Opening may have recovered the rows of a failed commit. The engine made this batch without knowing them,
@@ -484,6 +489,8 @@ impl Store for DiskStore {
         // directory.
         self.check_in_place().map_err(|error| failed(Box::new(error)))?;
         if last > before {
+            // The first file reveals a journal that has lost its end, and the second a store that was replaced by an
+            // older copy.
             high_water::write(&self.folder, last);
             self.high_water.write(last);
         }

@@ -155,7 +155,7 @@ struct Shared {
     memory_limit: usize,
     local_id: PeerId,
     name: String,
-    /// Tells this process from others with the same key.
+    /// A random id of this process. Peers use it to detect two running nodes that have the same key.
     process: u64,
     credentials: Credentials,
     view: Arc<ArcSwapOption<NodeView>>,
@@ -179,7 +179,7 @@ struct Shared {
     stop: CancellationToken,
     /// Cancelled when the connections are closed, after `stop`.
     closed: CancellationToken,
-    /// Cancelled when an endpoint closed although the node did not close it.
+    /// Cancelled when a local QUIC endpoint has closed by itself.
     lost: CancellationToken,
 }
 
@@ -294,7 +294,7 @@ impl Transport {
         self.disconnect(gateway, CloseCode::NOT_NEEDED);
     }
 
-    /// Closes the connection to `peer`, so that the next one shows a new certificate.
+    /// Closes the connection to `peer`, so that the peer sees this node's new certificate in the next handshake.
     pub fn reconnect(&self, peer: &PeerId) {
         self.disconnect(peer, CloseCode::RIGHTS_CHANGED);
     }
@@ -305,7 +305,7 @@ impl Transport {
         }
     }
 
-    /// Resolves when an endpoint has closed by itself. The node is unreachable until it binds new sockets.
+    /// Resolves when a local QUIC endpoint has closed by itself. The node is unreachable until it binds new sockets.
     pub async fn lost(&self) {
         self.0.lost.cancelled().await;
     }

@@ -3,6 +3,8 @@
 //! The *hub* is the cluster that other clusters and machines, its *sites*, have joined. The *terms* of a network path
 //! say whether it is metered. They include its *allowance*: which priorities of documents its traffic budget still
 //! permits.
+//!
+//! An *echo request* is a small datagram outside of any connection. Its reply shows that a node listens at an address.
 
 use super::close::{self, CloseCode, Refusal};
 use super::connection::Connection;
@@ -38,8 +40,8 @@ pub(super) const EXPORTER_LABEL: &[u8] = b"EXPORTER-peat-mesh-proof";
 /// The first and the longest interval between echo requests while a connection is silent.
 const BYPASS_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 
-/// A node allows one connection with a large compression context per this many bytes of its memory limit. These
-/// contexts then take an eighth of the memory.
+/// A node allows one connection with a large compression context per this many bytes of its memory limit. Each such
+/// context takes about 2 MB, so together they take an eighth of the limit.
 const MEMORY_FOR_LARGE_CONTEXT: usize = 16 << 20;
 
 /// A connection whose peer has proved its membership.
@@ -267,8 +269,9 @@ impl Shared {
         std::future::pending().await
     }
 
-    /// Records the name and the process of a peer that has connected. If another process has the same key, this closes
-    /// the connection to that one with a code that names the cause.
+    /// Records the name and the process of a peer that has connected. If an earlier process of that peer returns, two
+    /// running nodes have the same key. This node then closes its existing connection to that key with
+    /// `CloseCode::CLONE`, so that the node at its other end can log the cause.
     fn record_contact(&self, peer: PeerId, Offer { name, process, .. }: Offer) {
         let cloned = self.traffic.with_history(peer, |history| {
             history.contact.name.clone_from(&name);
@@ -284,7 +287,8 @@ impl Shared {
         }
     }
 
-    /// Splits datagrams from now on if full packets have stopped arriving.
+    /// Handles a path MTU black hole, in which packets of the maximum size no longer reach the peer. The node splits
+    /// its datagrams from now on if it can.
     fn check_for_black_hole(&self, connection: &Connection, capabilities: Capabilities) {
         if !connection.meter.estimate().take_black_hole() || connection.is_relayed() {
             return;
@@ -337,7 +341,7 @@ fn compression_context(is_crowded: bool, theirs: Capabilities) -> Context {
 /// site, or `hub`.
 fn display_name(offered: &str, origin: &Origin, proof: &PeerProof) -> String {
     match (origin, proof) {
-        // A machine has the name in its certificate.
+        // A single machine, unlike a pod, has no SPIFFE id. Its name is the site name in its certificate.
         (_, PeerProof::Federated(federated)) if federated.svid.spiffe_id.is_empty() => {
             federated.site_name().unwrap_or_default().to_owned()
         }

@@ -6,7 +6,10 @@
 //! frames on the main one.
 //!
 //! If the highest bit of the length is set, the bytes are a record of [packed](peat_node_core::sync::frame::packing)
-//! frames. A frame counts as sent when QUIC is about to run out of data, so that the next one has the newest state.
+//! (compressed) frames.
+//!
+//! The engine makes further frames only when earlier ones are reported as sent. The writer delays that report until
+//! QUIC is about to run out of data, so that the next frames carry the newest state of their documents.
 
 use super::SHUTDOWN_TIMEOUT;
 use super::connection::Connection;
@@ -41,8 +44,8 @@ const QUEUED_FRAMES: usize = 1 << 15;
 /// flow control then stops its peer.
 const RECEIVE_BUDGET: usize = 4 * MAX_FRAME_BYTES;
 
-/// Frames up to this size are received without budget: each stream receives one frame at a time. So a peer that sends a
-/// large frame slowly delays only other large frames.
+/// A frame up to this size needs no budget while it is being received. Each stream receives one frame at a time, which
+/// bounds that memory already. So a peer that sends a large frame slowly delays only other large frames.
 const SMALL_FRAME: usize = 128 * 1024;
 
 /// A connection is closed when no byte of a begun large frame arrives for this long, because the frame occupies budget.
@@ -233,7 +236,8 @@ impl Streams {
             && self.connection.meter.estimate().link(self.is_metered).is_worth_packing()
     }
 
-    /// Notifies the engine if round trip or rate have changed. If the driver's queue is full, the next call does that.
+    /// Notifies the engine if round trip or rate have changed. If the driver's queue is full, the notification is left
+    /// to the next call.
     pub(super) fn report_link(&self) {
         if let Ok(slot) = self.messages.try_reserve()
             && let Some(link) = self.connection.meter.take_change(self.is_metered)

@@ -37,8 +37,9 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
-/// JSON above this length takes milliseconds to parse. A node with two cores has one thread for all calls and peers, so
-/// the parser runs in `block_in_place`, which moves the other tasks to another thread meanwhile.
+/// JSON above this length takes milliseconds to parse. The async runtime leaves one core to the driver, so a node with
+/// two cores has one thread for all calls and peers. The parser therefore runs in `block_in_place`, which moves the
+/// other tasks to another thread meanwhile.
 const LONG_JSON: usize = 128 << 10;
 
 /// The maximum number of concurrent scans by `fold`. The limit leaves threads free for the reads of small calls.
@@ -181,8 +182,8 @@ impl Documents {
         Ok(ControlFlow::Continue(state))
     }
 
-    /// The maximum bytes of JSON in a response with several documents. It is twice the limit for one document, which is
-    /// also what a `Write` request may carry, but at most `MAX_RESPONSE_JSON`.
+    /// The maximum bytes of JSON in a response with several documents. Like a `Write` request, a response may carry
+    /// twice the limit for one document. It never exceeds `MAX_RESPONSE_JSON`.
     pub(super) fn response_limit(&self) -> usize {
         MAX_RESPONSE_JSON.min(2 * self.limit)
     }
@@ -206,7 +207,8 @@ impl Documents {
         if json.len() * MAX_GROWTH > self.limit {
             self.check_size(field, &document)?;
         }
-        // Some collection names imply special rules. This logs a warning if the application may not expect those rules.
+        // The collections of some records are last-writer-wins, and may let documents expire. An application that
+        // stores other documents there may not expect that, so the node logs a warning.
         self.special.check(self.handle.kinds().or_status()?, key.collection(), &document);
         Ok(document)
     }
@@ -251,7 +253,8 @@ impl Documents {
     }
 }
 
-/// Passes a stored document to `visit`, unless its key is invalid or it is a command without the required signature.
+/// Passes a stored document to `visit`. Skips a document with an invalid key, and a *command* (an instruction that an
+/// application will execute) that lacks a required signature.
 fn visit_if_shown<B>(
     handle: &NodeHandle,
     key: &[u8],

@@ -125,9 +125,10 @@ fn parse_edit(documents: &Documents, request: proto::Edit) -> Result<DocumentEdi
     };
     let condition = match request.condition {
         None => Condition::Always,
+        // A *default* is a document that loses against any write from another node.
         Some(edit::Condition::IfAbsent(absent)) if absent.as_default => Condition::AsDefault,
-        // Before its first sync, a node cannot know that the document is absent. It then writes a *default*: a document
-        // that loses against any write from another node.
+        // A node that has not finished its first sync cannot know that the document is absent. Such a node writes a
+        // default, and any other node makes an ordinary write.
         Some(edit::Condition::IfAbsent(_)) => Condition::AbsentOrDefault,
         Some(edit::Condition::IfExists(_)) => Condition::Exists,
         Some(edit::Condition::IfVersion(version)) => Condition::Version(parse_version(&version)?),
@@ -219,7 +220,8 @@ impl ConcernRequest {
         // The edits may have taken a part of the time.
         let wait = self.wait.min(self.deadline.saturating_duration_since(Instant::now()));
         let waits = written.into_iter().map(async |key| {
-            // The edit is made, so an error of the wait is not an error of the call.
+            // The edit is durable already, so a failed wait must not fail the call. The result then reports that no
+            // peer has stored the document.
             (key, handle.await_concern(key.clone(), self.concern.clone(), wait).await.unwrap_or_default())
         });
         let stored: BTreeMap<&Key, (usize, bool)> = waits.collect::<FuturesUnordered<_>>().collect().await;

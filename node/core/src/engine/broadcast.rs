@@ -3,10 +3,13 @@
 //! A *neighbour* is a connected peer. A *receipt* is a peer's confirmation that it has a document on its disk. The
 //! *hub* is the cluster that other sites have joined.
 //!
+//! Changes spread along an epidemic broadcast tree (Plumtree). An *eager* link carries the content of each change. A
+//! *lazy* link carries only an *announcement*, which has the key and the version.
+//!
 //! # A sync, from one node to the next
-//! 1. [`Broadcast`] queues the key of a changed document for each neighbour. A neighbour on an eager link will get the
-//!    content, and one on a lazy link an announcement. [`crate::sync::broadcast`] explains the two.
-//! 2. At the end of the batch, `neighbour/send.rs` turns what is pending into frames, as far as the window of the
+//! 1. [`Broadcast`] queues the key of a changed document for each neighbour. [`crate::sync::broadcast`] explains how a
+//!    link becomes eager or lazy.
+//! 2. At the end of the batch, `neighbour/send.rs` turns what is pending into frames, as far as the flow control of the
 //!    connection allows. `neighbour/content.rs` reads the changes from the replica only now, so a slow neighbour gets
 //!    the latest state.
 //! 3. The driver commits the batch, and then sends the frames.
@@ -98,7 +101,8 @@ impl Broadcast {
         uptime: Duration,
     ) {
         if !neighbours.is_sync_active() {
-            // The comparison finds the change once sync is on again.
+            // An application has turned sync off through the API. The comparison of hash trees finds the change once
+            // sync is on again.
             return;
         }
         self.absent.add(key, since, uptime);
@@ -209,8 +213,9 @@ impl Broadcast {
 ///
 /// This node asks only a neighbour that replicates everything that this node does. A local write needs a receipt,
 /// because it counts as unsent until a peer confirms it. A change that came from a peer is on another disk already, so
-/// it needs a receipt in only two cases. A site counts what its hub lacks, and a caller may wait until the neighbour
-/// has acknowledged everything.
+/// it needs a receipt in only two cases:
+/// - The neighbour is the hub, and a site counts the changes that its hub lacks.
+/// - A caller waits until the neighbour has acknowledged everything.
 fn needs_receipt_from(neighbour: &Neighbour, is_local: bool) -> bool {
     neighbour.covers() && (is_local || neighbour.is_hub() || neighbour.must_ack_everything())
 }
@@ -222,7 +227,8 @@ fn can_replace(faster: &Neighbour, slower: &Neighbour) -> bool {
         return false;
     }
     let hold = &faster.flow().theirs().hold;
-    // `hold` is the set of documents that a peer says it replicates. If that is everything and `covers` is still false,
-    // permissions limit the peer or are not known yet, so its `hold` proves nothing.
+    // `faster` qualifies if it is known to replicate everything that this node does (`faster.covers()`), or everything
+    // that `slower` does. `hold` is the set of documents that a peer says it replicates. If a peer claims all documents
+    // and still fails the first test, its permissions limit it or are not known yet. Its `hold` then proves nothing.
     faster.covers() || (!hold.is_all() && hold.covers(&slower.flow().theirs().hold))
 }

@@ -2,7 +2,7 @@
 //! commit of the batch fails, this module reverts the engine to the stored state.
 //!
 //! - The *ledger* holds the engine's own records, such as its index of keys. It is committed together with the rows.
-//! - `Custody` tracks which rows of this node a peer has confirmed to be on its disk.
+//! - `Custody` tracks which rows of this node are confirmed to be on the disk of a peer.
 //! - A *leftover* is a row that this node no longer replicates. In the *handoff*, the node drops each leftover once a
 //!   peer has confirmed it.
 //! - A *window* limits the bytes that may wait in the transport for one stream to a neighbour.
@@ -31,8 +31,8 @@ impl MeshEngine {
         if !self.ledger.has_failed() {
             self.end_batch(now, &mut PendingRows { rows, outputs });
         }
-        // A failed read looks like an absent record to the code that made it, so it is checked here for the whole
-        // batch.
+        // The code that reads the ledger cannot tell a failed read from an absent record. So the ledger remembers any
+        // failure, and the engine checks once for the whole batch.
         if let Err(error) = self.ledger.check() {
             self.drop_batch(&error, rows, outputs);
             return Err(error);
@@ -48,7 +48,8 @@ impl MeshEngine {
         let mut written = std::mem::take(&mut outputs.writes).into_keys().collect();
         self.revert(&mut written, rows);
         self.abort(outputs, &failure);
-        // A list of unsent writes needs no commit, so `abort` has kept it. But it may lack documents now.
+        // A caller may have asked for the list of unsent writes. That answer needs no commit, so `abort` has kept it.
+        // But the failed read may have left documents out of the list.
         for (_, answer) in &mut outputs.answers {
             if matches!(answer, Ok(Reply::Unsent(_))) {
                 *answer = Err(failure.clone());
@@ -73,10 +74,13 @@ impl MeshEngine {
         // These steps look at the result of all inputs, so they run once for each batch.
         self.broadcast.apply_priorities(&mut self.local, &mut self.neighbours, batch);
         self.first_sync.advance(&mut self.local.stage, &mut self.neighbours, &self.peers, &self.hold, now.uptime);
-        // This settles what a peer lacks if its disk may have lost rows that it had confirmed.
+        // This node *doubts* a peer whose disk may have lost rows that the peer had confirmed. This step ends the doubt
+        // once the two nodes have compared their rows, or cannot go on comparing.
         self.review.review_doubts(&mut self.local, &self.neighbours);
-        // `Custody` updates large sets of rows in the background, about one page in each batch.
+        // One confirmation can cover very many rows. `Custody` updates about one page of such rows in each batch, so
+        // that the work delays no write.
         self.local.custody.advance_sweeps(&self.local.replica);
+        // This is the periodic search for unsent writes that the neighbours have refused.
         self.review.search_if_due(&mut self.local, &self.neighbours);
         self.local.replica.expire_quarantined(batch);
         self.count_memory();
@@ -107,7 +111,8 @@ impl MeshEngine {
 
     /// Adds the changed records of the ledger to the commit.
     fn save_ledger_if_due(&mut self, now: Now, outputs: &mut Outputs) {
-        // Rows are never committed without their records, or the next process would load an index that lacks them.
+        // A batch with rows always includes their records, or the next process would load an index that lacks those
+        // rows.
         let has_rows = !outputs.writes.is_empty();
         let has_due_records = self.local.custody.is_ledger_due(now.uptime, self.local.is_leaving)
             || self.local.replica.quarantine.is_unsaved();
@@ -218,8 +223,9 @@ impl MeshEngine {
         self.local.custody.on_unsaved();
     }
 
-    /// The driver has left the ledger's changes out of the commit for lack of disk space. A later batch repeats them,
-    /// but unlike `revert_ledger`, this does not cause a commit just for them.
+    /// Notifies the engine that the driver has left the ledger's changes out of the commit for lack of disk space. The
+    /// driver does that only with a new ledger that was built from the rows and has never been stored. A later batch
+    /// repeats the changes, but unlike `revert_ledger`, this does not cause a commit just for them.
     pub fn postpone_ledger(&mut self) {
         self.ledger.revert_batch();
     }

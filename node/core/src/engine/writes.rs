@@ -46,7 +46,7 @@ const MAX_ATOMIC_BYTES: usize = 8 << 20;
 /// What one edit of an atomic write has done.
 struct EditResult {
     changed: Changed,
-    /// The version of its row right after it. A later edit may change the same row again.
+    /// The version of the row right after this edit. A later edit may change the same row again.
     version: Option<Version>,
 }
 
@@ -136,11 +136,13 @@ impl MeshEngine {
             return;
         }
         let (_, Timestamp(first_time)) = edits[0];
-        // The first closure gives the first transaction id of this process. Later ids count up from it.
+        // `add_own` calls the first closure only for the first transaction id of this process. Later ids count up from
+        // that one.
         transactions.add_own(edits, || rng.next_u64() ^ first_time, |key| replaced.contains(key));
     }
 
-    /// Changes the row. Nothing but the replica knows of that until it is [queued](Self::queue_for_neighbours).
+    /// Changes the row in the replica only. Neighbours learn of the change once it is
+    /// [queued](Self::queue_for_neighbours).
     fn edit_row(
         &mut self,
         key: &Key,
@@ -158,8 +160,8 @@ impl MeshEngine {
             // After its first sync the node knows whether the document exists, so it makes an ordinary write.
             options.condition = Condition::Absent;
         }
-        // The other pods, or the hub (the cluster that this site has joined), may not permit this write. It could then
-        // never leave this node, so the node refuses it at once.
+        // `border` has the permissions of this pod, and those that the hub (the cluster that this site has joined)
+        // grants to the site. Peers would reject a write without permission, so this node refuses it at once.
         self.local.border.check_write(key).map_err(RequestError::NotPermitted)?;
         self.check_memory(key, edit)?;
 
@@ -206,6 +208,7 @@ impl MeshEngine {
         }
         let has_earlier_version = is_live(key, batch);
         let replica = &mut self.local.replica;
+        // The edit gets a later timestamp than the missing version, unless that version is far ahead of the clock.
         replica.write_after(missing);
         if matches!(edit, Edit::Merge { .. } | Edit::Update { .. }) {
             // This node may still store an earlier version. A patch of that one is allowed if it will merge with the
@@ -217,7 +220,9 @@ impl MeshEngine {
             }
             return replica.write(key, edit, options, batch).map_err(to_request_error);
         }
-        // A put or a delete must replace the missing version. A put that merges by field would leave the unseen fields.
+        // A put or a delete is allowed only if it replaces the missing version. A put that merges by field does not,
+        // because the fields of that version would survive. So the node tries the edit, and rolls it back if the
+        // document is still quarantined.
         let savepoint = Savepoint::of(std::iter::once(key), replica, batch).map_err(to_request_error)?;
         let written = if *edit == Edit::Delete && !has_earlier_version {
             // The replica writes a tombstone only for a document that exists, so an empty one is created first.

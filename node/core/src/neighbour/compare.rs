@@ -1,5 +1,7 @@
 //! Finds what differs between this node and a neighbour: by the hash tree, by samples, and for a first sync.
 //!
+//! A *bucket* is a node of the hash tree: all keys whose hashes are in one range. Its *digest* is a hash of those rows.
+//!
 //! 1. A timer opens the comparison, and this node sends the root of its hash tree.
 //! 2. If the peer has the same root, it has every shared row, and the comparison ends.
 //! 3. Otherwise the two exchange the digests of the children of each bucket that differs, level by level.
@@ -9,7 +11,8 @@
 //! The *terms* of a node state which documents it replicates, and what its neighbour may read and write there. The
 //! terms of both give the *flow*: the documents that are replicated in each direction. The hash trees cover only the
 //! *shared* rows, which flow both ways. In its *first sync*, a new node fetches the documents that the mesh has
-//! already.
+//! already. Its *stage* says how far it is with that. A bucket is *open* until the new node knows that it has all of
+//! the peer's rows in that bucket.
 
 use super::first_sync::StageReport;
 use super::pending::Signal;
@@ -38,7 +41,8 @@ impl Neighbour {
         local.replica.index.view(self.flow().shared()).root()
     }
 
-    /// Opens a comparison if its timer has ended. The same timer repeats the frames that have no answer of their own.
+    /// Opens a comparison if its timer has ended. The same timer repeats the reports that the peer never acknowledges,
+    /// in case one was lost.
     pub(super) fn open_comparison(&mut self, local: &mut Local) {
         if local.uptime < self.comparison.deadline() {
             return;
@@ -92,6 +96,8 @@ impl Neighbour {
         self.pending.remove(Signal::Root);
         let mut root = self.shared_root(local);
         self.comparison.on_root_sent(root, local.uptime);
+        // A peer may leave an equal root unanswered, but a node in its first sync needs an answer. So that node sends a
+        // wrong root on purpose until it has all of the peer's shared rows.
         if let Some(catch_up) = self.first_sync.catch_up() {
             root = catch_up.root_to_send(root);
         }
@@ -163,8 +169,9 @@ impl Neighbour {
             }
         }
         if has_root && !has_difference {
-            // The roots differed only by documents that were on their way. The peer learns that from another root,
-            // which on a thin link would otherwise be minutes away.
+            // The roots differed only by documents that were on their way. The peer learns that the trees are equal
+            // only from this node's next root. On a thin link the next comparison is minutes away, so this node sends
+            // its root now.
             let is_news = self.comparison.on_equal_children();
             if is_news && self.connection.link().is_thin() {
                 self.pending.queue(Signal::Root);
@@ -266,7 +273,8 @@ impl Neighbour {
         differing
     }
 
-    /// Queues the preferred documents of a bucket from `first` on. Returns false if they are too many.
+    /// Queues the *preferred* documents (those of urgent or high priority) of a bucket, from `first` on. Returns false
+    /// if there are too many to check them all.
     fn enqueue_preferred(&mut self, local: &Local, bucket: Bucket, first: &Key) -> bool {
         let mut preferred = local.replica.index.members_in(self.queue.preferred_collections());
         for (key, _) in preferred.by_ref().take(self.most_queued) {
@@ -344,8 +352,8 @@ impl Neighbour {
             }
         }
         self.comparison.compare_after_documents();
-        // The estimate may be too early, so the peer may have the oldest of these rows. They are not reported as
-        // missing.
+        // A sample skips up to one in `STEP` rows, so the estimate may be too early by that share. The peer may
+        // therefore have the oldest of these rows, and the event leaves them out.
         keys.truncate(keys.len() - keys.len() / STEP);
         keys.retain(|key| !local.replica.is_dispensable(key));
         Event::lacks(keys)
@@ -354,12 +362,12 @@ impl Neighbour {
 
 /// The first sync of either node.
 impl Neighbour {
-    /// The stage of the peer's first sync. None until it has named it.
+    /// The stage of the peer's first sync. Returns `None` until the peer has reported it.
     pub(crate) const fn stage(&self) -> Option<Stage> {
         self.first_sync.their_stage(&self.connection)
     }
 
-    /// Whether this node has everything that the peer had when it reached its present stage.
+    /// Whether this node has everything that the peer had at the start of the peer's present stage.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.first_sync.has_caught_up(&self.connection, self.wants.is_due())
     }
@@ -381,13 +389,13 @@ impl Neighbour {
         if !self.had_caught_up() && self.has_caught_up() {
             self.first_sync.on_caught_up();
             if !self.comparison.was_equal() {
-                // A peer says nothing about equal digests, but a node in its first sync needs an answer. So this node
-                // has sent a wrong root on purpose, and the peer has not seen the true one yet.
+                // During its first sync this node has sent wrong roots on purpose (see `root_frame`), so the peer has
+                // not seen the true one yet.
                 self.pending.queue(Signal::Root);
             }
         }
-        // The peer offers its deletes only after the documents are compared. Those have all arrived, so this node asks
-        // it to begin.
+        // The peer offers its deletes only after the documents are compared. This node has all shared documents now, so
+        // it asks the peer to begin with the deletes.
         if self.connection.has_receipts() && self.first_sync.lacks_only_inbound() {
             self.deletes.prompt();
         }
@@ -397,7 +405,7 @@ impl Neighbour {
         self.first_sync.has_heard() && self.covers() && self.stage() == Some(Stage::Done)
     }
 
-    /// Begins a round of questions about the buckets that this node is not sure of.
+    /// Begins a round of questions about the open buckets.
     fn ask_about_open_buckets(&mut self, uptime: Duration) {
         let Some(catch_up) = self.first_sync.catch_up_mut() else { return };
         let buckets = catch_up.ask(uptime);

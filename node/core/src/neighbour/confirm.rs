@@ -1,12 +1,16 @@
 //! Turns the answers of a neighbour into receipts, and asks for those that are overdue. [`Custody`](crate::custody)
 //! uses the receipts to track which rows of this node are stored on another disk.
 //!
-//! - A *receipt* proves that a peer has a row on its disk. One `Frame::Receipt` covers all recently sent documents.
+//! - A *receipt* proves that a peer has a row on its disk. One `Frame::Receipt` covers all recently sent documents:
+//!   both nodes add up the versions of those documents, and the sender compares the two sums.
 //! - A *question* asks about a single document or a bucket. The peer answers for a document with an *acknowledgement*,
 //!   which counts as a receipt, or with a *refusal*.
-//! - A *mark* counts changes and requests. An answer confirms no change after the mark of its request.
+//! - A *mark* is a value of a logical clock that advances with each change and each request. A request carries its
+//!   mark, and the answer confirms only the changes up to that mark.
 //! - A *probe* asks the peer about a whole bucket of the hash tree.
-//! - The *flow* is the set of documents that are replicated with the peer, in each direction.
+//! - The *terms* of a node state which documents it replicates, and what its neighbour may read and write there.
+//! - The *flow* is the set of documents that are replicated with the peer, in each direction. It follows from the terms
+//!   of both nodes.
 //! - A *leftover* is a row that this node no longer replicates, and keeps only until a peer has stored it. Dropping it
 //!   then is its *handoff*.
 //! - A *drain* waits until peers have stored all rows of this node, so that the node can be removed.
@@ -116,6 +120,8 @@ impl Neighbour {
     /// A comparison is due. Asks about writes whose receipts are overdue: they may have reached the neighbour before
     /// this connection, or through another node.
     pub(super) fn ask_about_overdue(&mut self, local: &Local) {
+        // This node remembers only a limited number of refusals, and the others are *unlisted*. Once the list has space
+        // again, it asks about everything to find those.
         if self.confirmation.has_room_for_unlisted() {
             self.restart_acks();
         }
@@ -129,7 +135,7 @@ impl Neighbour {
         if !self.is_ready_for_questions() {
             return;
         }
-        // The receipts of a peer that shuts down do not count.
+        // The receipts of a peer that shuts down do not count, because its disk may vanish with it.
         if local.custody.is_leaving(&self.connection.peer()) {
             return;
         }
@@ -254,8 +260,8 @@ impl Neighbour {
 
     /// The peer has stored `key` as it was at the mark `as_of`.
     pub(super) fn accept_key(&self, local: &mut Local, key: &Key, as_of: Mark, outputs: &mut Outputs) {
-        // This node drops a leftover only if the peer is permitted to send it back. Otherwise the node could not get
-        // the document again if it later replicates it once more.
+        // This node drops a leftover only if the peer is permitted to send it back. Otherwise the document could never
+        // return, even if this node were later configured to replicate it again.
         let may_hand_over = self.is_leftover(key) && self.flow().may_take_over(key);
         let is_leftover = may_hand_over && self.is_receipt_verified(local, key);
         local.custody.accept_key(self.connection.peer(), key, as_of, is_leftover, outputs);
@@ -263,9 +269,9 @@ impl Neighbour {
 
     /// Whether the peer's receipt for `key` is reliable enough for a handoff.
     ///
-    /// A peer checks its disk for damage before it answers its first probe. Until then it answers from memory, so a
-    /// receipt is not enough, and a later probe confirms the row again. Probes do not cover garbage-collected
-    /// tombstones, so any receipt is accepted for those.
+    /// A peer checks its disk for damage before it answers its first probe. Until then its receipts rest on its
+    /// in-memory state, which proves nothing about the disk. So this node waits for a probe to confirm the row again.
+    /// Probes do not cover garbage-collected tombstones, so any receipt is accepted for those.
     fn is_receipt_verified(&self, local: &Local, key: &Key) -> bool {
         self.status.has_verified_store() || local.replica.is_collected(key)
     }
@@ -320,7 +326,7 @@ impl Neighbour {
         if scope.is_some_and(|scope| scope.is_empty()) {
             return;
         }
-        // A refused document still awaits its acknowledgement.
+        // Refused documents still count as awaited, so excluding the awaited ones keeps them out of the receipt.
         self.accept_indexed(local, Proof::Answers, scope, questions.awaited().cloned().collect());
         if is_of_all && !self.confirmation.has_refusals() {
             self.record_complete_copy(local);
@@ -365,7 +371,7 @@ impl Neighbour {
 
     /// Why the peer will not confirm `key`.
     pub(crate) fn refusal(&self, key: &Key) -> Option<Obstacle> {
-        // Until its terms have come, the flow is only a guess.
+        // Until the peer's terms have come, the flow is only a guess.
         if self.connection.awaits_terms() || self.flow().confirms(key) {
             self.confirmation.refusal(key, self.flow())
         } else if self.flow().theirs().hold.has(key) {
@@ -430,6 +436,7 @@ impl Neighbour {
         if self.comparison.may_lack_documents() || self.local_fault(local).is_some() {
             return false;
         }
+        // This node has refused a version of a document that it receives from the peer, so the two nodes may differ.
         if local.replica.quarantine.refused_keys().any(|key| self.flow().receives(key)) {
             return false;
         }
@@ -480,8 +487,8 @@ impl Answers for DrainAnswers<'_> {
         match self.neighbour.refusal(key) {
             None if is_earlier && replica.is_collected(key) => Some(Pending::EarlierRelease),
             None => None,
-            // The peer lets this node read the document, but not write it. Only the peer's old release keeps it from
-            // confirming such a document.
+            // The peer lets this node read the document, but not write it. A current release would confirm its copy of
+            // such a document, so the obstacle is the peer's earlier release.
             Some(Obstacle::Policy) if is_earlier && flow.may_read(key) && flow.receives(key) => {
                 Some(Pending::EarlierRelease)
             }

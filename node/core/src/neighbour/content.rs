@@ -1,6 +1,8 @@
 //! Queues and sends the content of documents: small ones together in a frame, large ones in
 //! [pieces](crate::sync::pieces).
 //!
+//! A *transfer* is the sending of one large document in pieces. A *thin* link is slow or metered.
+//!
 //! The peer confirms what it has stored in two ways. One *receipt* covers all documents that were sent since the last
 //! one. An *acknowledgement* answers a *question* about a single document. A document that is skipped here is found by
 //! a later *comparison* of the two nodes' hash trees.
@@ -38,8 +40,9 @@ struct Selected {
 impl Neighbour {
     /// Queues a change with its content or as an announcement.
     pub(crate) fn push_change(&mut self, key: &Key, since: &Since, author: Option<Author>, uptime: Duration) {
-        // The node that wrote a change has it already, and may be behind a *thin* link, which is slow or metered. So it
-        // gets only an announcement, which lets it drop the change from its own queue for this node.
+        // A change can reach this node through a third one before its author has sent it here. The author has the
+        // content already, and may be behind a thin link. So the author gets only an announcement, and then drops the
+        // change from its own queue for this node.
         let is_author = author.is_some_and(|author| self.connection.peer().0.starts_with(&author));
         // Announcements and questions take memory too, so they have the same limit as the queue.
         let pending = self.push.unannounced(uptime).max(self.confirmation.questions().pending_keys());
@@ -175,9 +178,9 @@ impl Neighbour {
             }
 
             // While a document is on its way, a comparison finds it missing at the peer. This record prevents sending
-            // it again. It is kept for a *costly* link, which is thin or worth compressing. It is also kept for a
-            // collection that is used as a message queue, because its traffic keeps many documents on their way on any
-            // link.
+            // the document twice. The node keeps the record in two cases:
+            // - The link is *costly*: it is thin, or worth compressing.
+            // - The collection is a message queue, which has many documents on their way on any link.
             if self.connection.link().is_costly() || peat_names::is_queue(key.collection()) {
                 self.recent.record_sent(&key, since, version, local.uptime);
             }
@@ -259,7 +262,8 @@ impl Neighbour {
         }
     }
 
-    /// The peer has the first `bytes` of the frame `id`, so its transfer continues there.
+    /// Continues a transfer after its first `bytes`, which the peer has already. `id` identifies the large frame that
+    /// is being sent in pieces.
     pub(super) fn on_pieces_received(&mut self, id: PiecesId, bytes: usize) {
         for priority in Priority::ALL {
             if let Some(transfer) = self.queue.transfer(priority) {

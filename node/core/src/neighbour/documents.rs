@@ -5,6 +5,7 @@
 //! - Each compaction or recreation of a document starts a new *generation* of its history.
 //! - A tombstone is *collected* when garbage collection has dropped its history and removed it from the hash tree.
 //! - An expiry is *premature* if the document is not yet due by the clock and the policy of this node.
+//! - A merge has *gaps* if the received changes build on others that this node lacks.
 
 use super::content::payload_size;
 use super::transactions::Expected;
@@ -71,14 +72,14 @@ impl Neighbour {
         let is_quarantined =
             local.replica.refused_version(key).is_some_and(|it| theirs.as_ref().map(Revision::version) == Some(it));
         let mut exchange = match (ours, theirs) {
-            // The peer can acknowledge a collected tombstone only once it has got it.
+            // This node waits for an acknowledgement of a collected tombstone, so it must first send that tombstone.
             (None, _) if is_asked_about && local.replica.is_collected(key) => Exchange::SEND_ALL,
             (None, None) => Exchange::NOTHING,
             (None, Some(_)) => Exchange::REQUEST,
             (Some(_), None) => Exchange::SEND_ALL,
             (Some(ours), Some(theirs)) => {
                 let is_in_vain = full_disk::is_request_in_vain(self.local_fault(local), key, &ours, &theirs);
-                // A node that shuts down accepts no documents.
+                // A node that shuts down accepts no documents, so it must not ask for the peer's changes first.
                 let may_ask_first = !has_asked && self.flow().receives(key) && !local.is_leaving && !is_in_vain;
                 let exchange = compare_revisions(local, key, &ours, theirs, may_ask_first, batch)?;
                 Exchange { request: exchange.request && !is_in_vain, ..exchange }
@@ -113,8 +114,8 @@ impl Neighbour {
         for (key, version, payload) in docs {
             // The payload may bring edits that an incomplete atomic write waits for.
             let expected = Expected::of(local, &key, version, &payload);
-            // *Deferred* documents have the lowest claim to disk space. A node that runs short asks the peer to hold
-            // them back.
+            // *Deferred* documents are those that can wait at their writer. A node that runs short of disk space asks
+            // the peer to hold them back.
             if payload.is_live() && is_deferred(&key) {
                 self.on_deferred(local, payload_size(&payload));
             }
@@ -180,15 +181,15 @@ impl Neighbour {
         local.counters.docs_received += 1;
         self.recent.take_asked(key);
         if local.replica.index.version(key) == Some(version) {
-            // Most echoes of a change that arrives by several links end here.
+            // A change can arrive over several links. Most of the duplicates end here.
             events.push(Event::Content { key: key.clone(), version, changed: None, author: None });
         } else if payload.is_live()
             && self.may_be_behind(local)
             && local.replica.is_due_on_arrival(key, &payload, batch)
         {
-            // The document looks expired here, but the peer's clock may be behind, so it may really be younger. This
-            // node stores nothing, not even a tombstone. With a tombstone, the next local write would recreate the
-            // document, and remove the fields that the peer still has.
+            // The document looks expired here. But the peer's clock may be behind, which would make the document look
+            // older than it is. This node stores nothing, not even a tombstone. With a tombstone, the next local write
+            // would recreate the document, and remove the fields that the peer still has.
             if let Some(catch_up) = self.first_sync.catch_up_mut() {
                 catch_up.on_document(key);
             }
@@ -303,12 +304,14 @@ impl Neighbour {
         if !self.flow().receives_only(key) && !local.custody.is_leaving(&self.connection.peer()) {
             return;
         }
-        // The peer's version was older, or only a collected tombstone is left here.
+        // The stored row does not show that the peer's version was merged if that version was older, or if only a
+        // collected tombstone is left here.
         let is_collected = merged.changed.is_none() && local.replica.index.version(key).is_none();
         let is_hidden = merged.sender_behind || is_collected;
-        // This node must not acknowledge a history of which it has only a part. The absence of gaps is no proof while
-        // an older generation is cached, because other neighbours may have filled them. No record is needed then:
-        // `Replica::containment` answers by looking up the peer's heads in that cache.
+        // This node must not acknowledge a history of which it has only a part. A merge without gaps normally shows
+        // that the history is complete. It does not while an older generation is cached, because changes from other
+        // neighbours may have closed the gaps. No record is needed then: `Replica::containment` looks up the peer's
+        // heads in that cache.
         let is_complete = !merged.gaps && !local.replica.has_older(key);
         if is_hidden && is_complete {
             self.replies.mark_merged(key, version);
@@ -338,8 +341,8 @@ impl Neighbour {
         }
     }
 
-    /// Requests announced changes that have not arrived. The link that announced them is the better one, and becomes
-    /// eager.
+    /// Requests announced changes that have not arrived. The eager links, which push content, have failed to deliver
+    /// them in time, so this link becomes eager.
     pub(super) fn request_overdue(&mut self, local: &Local) {
         for (key, announced) in self.push.handle_timers(local.uptime) {
             if announced.is_missing(local.replica.index.version(&key)) {
@@ -369,9 +372,9 @@ impl Neighbour {
     ) {
         for (key, version) in theirs {
             if self.is_leftover(&key) && local.replica.deletes.has_plain_expiry(&key) {
-                // This node no longer replicates the row, and counts it among those that it must still hand to a peer.
-                // A collected expiry needs no other copy, so the node would never drop the row or remove it from that
-                // count.
+                // This node no longer replicates the row, and counts it among the rows that it must hand to a peer and
+                // then drop. The handoff skips collected expiries, because they need no other copy. So if the node
+                // collected this one, the row would stay in that count for ever.
                 continue;
             }
             // After a failed read, the next comparison names the tombstone again.

@@ -24,8 +24,8 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// A frame of at least this size is probably part of a bulk transfer. During such a transfer, a node in its first sync
-/// does not ask what it still lacks. The threshold is lower on a thin (slow or metered) link, because frames are
-/// shorter there.
+/// does not ask what it still lacks, because the peer would then send documents twice. The threshold is lower on a thin
+/// (slow or metered) link, because frames are shorter there.
 const BULK_BYTES: usize = 4 << 10;
 const THIN_BULK_BYTES: usize = 400;
 
@@ -34,7 +34,7 @@ const THIN_BULK_BYTES: usize = 400;
 pub(crate) enum Event {
     /// The peer sent content of this version. `author` is set if a single known node wrote all of the new changes.
     Content { key: Key, version: Version, changed: Changed, author: Option<Author> },
-    /// The peer sent a collected tombstone that was new here.
+    /// The peer sent a garbage-collected tombstone that was new here.
     Delete { key: Key, changed: Changed },
     /// New documents arrive in bulk.
     Bulk,
@@ -180,7 +180,8 @@ impl Neighbour {
             Frame::ReceiptRequest(number) => self.replies.queue_receipt(number),
             Frame::Receipt { number, sum, differing } => self.on_receipt(local, number, sum, differing, batch.outputs),
             Frame::Refusal(refusals) => self.on_refusals(local, refusals, batch, events),
-            // The peer repeats this report with each comparison, so a repetition must not start another comparison.
+            // The peer is short of disk space, and refuses *deferred* documents, which can wait at their writer. It
+            // repeats this report with each comparison, so a repetition must not start another comparison.
             Frame::Disk(Some(StorageFault::NoDeferred)) if self.status.refuses_deferred() => {}
             Frame::Disk(fault) => {
                 self.status.on_disk_report(fault);
@@ -200,7 +201,7 @@ impl Neighbour {
                 events.extend(self.on_keys(local, bucket, after.as_ref(), upto.as_ref(), &rows));
             }
             Frame::Want(wants) => events.extend(self.on_wants(local, wants, batch)),
-            // A node that shuts down accepts no documents.
+            // A node that shuts down accepts no documents, so that its own send queues can become empty.
             Frame::Docs(_) if local.is_leaving => {}
             Frame::Docs(docs) => self.on_docs(local, docs, batch, events),
             Frame::Transactions(theirs) => self.on_transactions(local, theirs, batch),

@@ -8,7 +8,9 @@
 //! the window is full, and continues when the transport has sent some.
 //!
 //! A *comparison* finds differences by the hash trees of the two nodes (`compare.rs`). A *question* asks the peer
-//! whether it has stored something (`confirm.rs`).
+//! whether it has stored something (`confirm.rs`). A *receipt* confirms many documents at once, and an
+//! *acknowledgement* a single one. Garbage-collected tombstones are not in the hash tree of documents, so the nodes
+//! compare these *deletes* separately (`deletes.rs`).
 
 use super::Neighbour;
 use super::pending::Signal;
@@ -52,7 +54,8 @@ enum Work {
     Receipt,
     /// Answers an `AckRequest` for documents that this node will not store.
     Refusal,
-    /// Lists some of the newest rows, from which the two nodes estimate when they lost contact.
+    /// Lists some of the newest rows, from which the two nodes estimate when they lost contact. Each node then sends
+    /// what it has written since.
     Sample,
     /// Asks the peer to push either the content of changes or only announcements.
     PushMode,
@@ -108,24 +111,26 @@ impl Work {
         if stream == Priority::Urgent {
             return visit(Self::Ack) || visit(Self::AckRequest) || visit(Self::Content);
         }
-        // Before every answer. The peer takes an answer as proof of a lasting copy, so it must first learn that this
-        // node shuts down.
+        // `Leave` precedes every answer to a question. The peer takes an answer as proof of a lasting copy, so it must
+        // first learn that this node shuts down.
         visit(Self::Leave)
-            // Before the peer's first sync can end, after which a new peer would start to write format 2 by itself.
+            // A new peer starts to write format 2 when its first sync ends, unless it has met a node that does not. So
+            // this frame precedes those that can end that sync.
             || visit(Self::FormatHeldBack)
-            // Before the documents, because the peer may need this node's time to date its own documents. Urgent
-            // documents do not wait for this frame.
+            // `Clock` precedes the documents, because a peer with a wrong clock may need this node's time to correct
+            // the timestamps of its own documents. Urgent documents do not wait for this frame.
             || visit(Self::Clock)
             || visit(Self::Terms)
             || visit(Self::KnownTerms)
             || visit(Self::FirstSync)
             || visit(Self::Disk)
-            // Before the requests and the comparison, which would bring the discarded rows back from the peer.
+            // `Discarded` precedes the requests and the comparison, which would bring the discarded rows back from the
+            // peer.
             || visit(Self::Discarded)
             || visit(Self::HubReport)
             || visit(Self::Receipt)
             || visit(Self::Refusal)
-            // Before the comparison, which would find the same documents at a higher price.
+            // `Sample` precedes the comparison, which would need more bytes to find the same documents.
             || visit(Self::Sample)
             || visit(Self::PushMode)
             || visit(Self::PiecesReceived)
@@ -146,7 +151,7 @@ impl Work {
             // bring those edits.
             || visit(Self::EditsFound)
             || visit(Self::EditsWanted)
-            // After the documents, because their comparison finds recent deletes too.
+            // The deletes follow the documents, because the comparison of documents finds recent deletes too.
             || visit(Self::DeletesResult)
             || visit(Self::DeletesPrompt)
             || visit(Self::ProbeDeletes)
@@ -161,8 +166,8 @@ impl Work {
 
     /// Whether `make_frame` must run for this kind even if it is not due, because it also updates some state:
     /// - `FirstSync` cancels `ProbeDeletes` if this node has no delete to ask about.
-    /// - `Root` counts the documents that a comparison waits for, or forgets their number.
-    /// - `AckRequest` advances the `Mark`, the counter that orders changes and requests.
+    /// - `Root` updates the number of queued documents that must be sent before the comparison goes on.
+    /// - `AckRequest` advances the `Mark`, a logical clock that shows whether a change came before or after a question.
     /// - `Content` starts a new round in the queue, which takes documents of each priority in a fixed ratio.
     /// - `Announce` extends the time for which announced changes count as not yet delivered.
     #[inline]
@@ -340,8 +345,8 @@ impl Neighbour {
             Work::Terms => {
                 self.pending.remove(Signal::Terms);
                 let terms = connection.flow().ours().clone();
-                // Earlier releases cannot decode `Frame::Terms`, so `Frame::Permissions` is used wherever it says
-                // enough.
+                // Earlier releases cannot decode `Frame::Terms`. So this node sends the older `Frame::Permissions`
+                // whenever that frame can express the terms.
                 Some(if terms.are_plain() { Frame::Permissions(terms.permissions) } else { Frame::Terms(terms) })
             }
             Work::KnownTerms => {

@@ -10,6 +10,12 @@
 //!
 //! A tombstone is *collected* when garbage collection has dropped its history. A *correction* is a change that the
 //! merging node adds if the merge gave a value that nobody wrote.
+//!
+//! An *expiry* is the tombstone that a node writes when a document's lifetime ends. It is *premature* if the document
+//! is not yet due by the clock and the policy of this node.
+//!
+//! In the result of a merge, `gaps` means that the received changes build on others that are missing here.
+//! `sender_behind` means that the sender lacks something that this node has.
 
 use super::expiry::LastWrite;
 use super::kept_ttl::{last_change, last_of_encoded, may_hide_later_write};
@@ -33,8 +39,8 @@ use automerge::ChangeHash;
 use bytes::Bytes;
 use std::cmp::Ordering;
 
-/// Largest history, in bytes of changes, for which [`FullDoc::load_and_apply`] is tried: that of a document which was
-/// edited now and then.
+/// Largest history, in bytes of changes, for which [`FullDoc::load_and_apply`] is tried. That method is faster than
+/// loading and applying separately only for a short history.
 const SHORT_HISTORY: u32 = 4 << 10;
 
 /// What a peer sent of a `full` document.
@@ -66,7 +72,8 @@ impl Replica {
         let last = LastWrite::from(&payload);
         if last.newest.is_expiry() && self.expiry.is_of_unknown_age(last.newest) {
             // The peer runs an earlier release, and has expired the document by a timestamp from a clock that was never
-            // set. This node starts the document's lifetime now instead, so the document stays.
+            // set. Such a timestamp does not show the document's age. For a local row with one, `expire` restarts the
+            // lifetime instead of ending it, so the document stays.
             self.expire(key, batch)?;
         }
         if let Payload::Changes { lifecycle, .. } = &payload {
@@ -88,8 +95,9 @@ impl Replica {
         Ok(merged)
     }
 
-    /// Whether this node ignores a peer's tombstone. It does if the tombstone is of an expiry so long ago that it is
-    /// due for collection, and the document here was written later. The old fields must not merge with the new ones.
+    /// Whether this node ignores a peer's tombstone. It does if the tombstone is an expiry that is old enough to be
+    /// collected, and the document here was written later. The local document was then created again, and the fields
+    /// from before the expiry must not merge into it.
     ///
     /// If the peer asks for an acknowledgement of such a tombstone, this node refuses. A peer of an earlier release
     /// accepts no refusal, and gets the acknowledgement.
@@ -115,8 +123,7 @@ impl Replica {
         if newest > Timestamp::MAX { Err(ReplicaError::TimestampOverflow) } else { Ok(()) }
     }
 
-    /// Merges a premature expiry: the peer has expired a document that is not yet due by the clock and the policy of
-    /// this node. See [`super::expiry`].
+    /// Merges a premature expiry from a peer. See [`super::expiry`].
     fn merge_premature(
         &mut self,
         key: &Key,
@@ -138,14 +145,15 @@ impl Replica {
                 let payload = Payload::Changes { lifecycle: Lifecycle { tombstone: None, ..lifecycle }, changes };
                 self.merge_payload(key, Some(policy), payload, batch)
             }
-            // This node sends no correction. The peer may be right by its own clock, and the two would then correct
-            // each other forever. The next comparison shows the local row to the peer.
+            // This node keeps its row, but does not push it back. The peer may be right by its own clock, and the two
+            // would then answer each other forever. The next comparison shows the local row to the peer.
             Payload::Changes { .. } | Payload::Value { .. } => Ok(Merged::default()),
         }
     }
 
-    /// Merges a payload as it is. If the local row is a premature expiry that gives way to it, that expiry is undone
-    /// first. `policy` is the policy of the collection, or `None` if the payload is itself a premature expiry.
+    /// Merges a payload as it is. If the local row has a premature expiry, and the payload has the expired write or a
+    /// later one, the expiry is undone first. `policy` is the policy of the collection, or `None` if the payload is
+    /// itself a premature expiry.
     fn merge_payload(
         &mut self,
         key: &Key,
@@ -159,7 +167,8 @@ impl Replica {
             return Ok(merged);
         }
         let loaded = match self.load_to_write(key, batch) {
-            // A history that is too large to load can still be deleted. The next load then collects it.
+            // The history is too large to load, but the peer's delete needs no history. Once the row is deleted,
+            // `load_to_write` collects the tombstone instead of loading the history.
             Err(ReplicaError::Memory(_)) if self.merge_delete(key, &payload, batch)? => {
                 self.load_to_write(key, batch)?
             }
@@ -375,7 +384,8 @@ impl Replica {
         if is_recreated && rules.is_some() && !new_heads.is_empty() {
             let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
             // The timestamps in `ours` show whether the document stayed live here. But a long history arrives in
-            // several frames, and an earlier frame may have replaced them by the peer's. They show nothing then.
+            // several frames, and merging an earlier frame may have replaced those timestamps by the peer's. In that
+            // case `ours` is no evidence.
             let has_own_timestamps = ours.edited != theirs.edited || ours.tombstone < theirs.tombstone;
             let evidence = has_own_timestamps.then_some(ours);
             let outlives = |expired| evidence.is_some_and(|ours| self.expiry.outlives(&policy, ours, expired));
@@ -396,8 +406,8 @@ impl Replica {
         if is_changed {
             let is_live = full.lifecycle.is_live();
             let text = document.map(|document| document.to_json());
-            // An unchanged text causes no event, or an application that answers each event with a merge would loop
-            // forever. A concurrent write does cause one, because it may have left a conflict.
+            // An unchanged text causes no change event. Otherwise an application that answers each event with a patch
+            // would loop forever. A concurrent write does cause an event, because it may have left a conflict.
             let is_repeated = match &text {
                 Some(text) if !is_concurrent => self.shows_text(key, text, batch)?,
                 Some(_) | None => false,
@@ -419,8 +429,8 @@ impl Replica {
     /// Rebases the changes of an older generation onto the local history.
     ///
     /// The older history stays cached for a while, because more of its changes may follow. A long history arrives in
-    /// several frames. And a peer that only sends this collection never receives the newer generation, so it goes on
-    /// editing the older one.
+    /// several frames. Also, a collection may replicate only from the peer to this node. That peer never receives the
+    /// newer generation, so it goes on editing the older one.
     fn merge_older_generation(
         &mut self,
         key: &Key,
@@ -622,7 +632,8 @@ impl Replica {
         Merged { changed: Some(Since::Start), ..Merged::default() }
     }
 
-    /// Whether `revision` is a premature expiry that gives way to `other`: the write that it expired, or a later one.
+    /// Whether `revision` is a premature expiry that `other` overrides, because `other` has the expired write or a
+    /// later one.
     pub(crate) fn is_overridden_expiry(
         &mut self,
         key: &Key,

@@ -26,7 +26,7 @@ pub(super) struct FullRow {
 }
 
 impl Replica {
-    /// Saves a `full` document with the new changes `added`. The caller passes its JSON as `text` if it has that
+    /// Saves a `full` document with the new changes `added`. `text` is the document's JSON, if the caller has built it
     /// already.
     pub(super) fn save_full(
         &mut self,
@@ -88,13 +88,15 @@ impl Replica {
         // change event and its history records.
         let pending = batch.outputs.writes.remove(key);
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);
-        // A history of long values is no smaller as a saved document, and takes long to compress.
+        // A history of long values is no smaller as a saved document, and takes long to compress. So it stays a list of
+        // changes, as long as the memory budget allows loading it in that form.
         let shrinks = !doc.is_some_and(|doc| self.keeps_changes(doc));
         let encode_all = |added| self.whole_history(doc, added);
         let history = layout.add(added, pending.and_then(|write| write.history), shrinks, encode_all);
-        // The engine sets `is_local` and `place` of the write later, where they apply.
         let row = row::encode(&revision, layout, text.as_deref());
         self.record_row(key, &revision, text.is_some(), row.len());
+        // The engine later sets `is_local` for the write of a local application, and `place` for the position of an
+        // edit in an atomic write.
         batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false, place: 0 });
     }
 

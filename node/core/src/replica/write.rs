@@ -3,6 +3,8 @@
 //!
 //! - A *default* is a document that loses against any other write or delete.
 //! - Timestamps come from a hybrid logical clock (HLC): a wall time and a counter.
+//! - An *expiry* is the tombstone that a node writes when a document's lifetime ends.
+//! - *Merge rules* in the policy of a collection make a field a counter or a set, for example.
 //! - The functions return `Changed`: `None` if nothing has changed, or else the point in the document's history after
 //!   which neighbours lack changes.
 
@@ -61,8 +63,8 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         self.check_condition(key, condition, batch)?;
-        // If the row was written while the clock was wrong, its timestamp may still need a correction. That comes
-        // first, because the timestamp of this write must follow that of the row.
+        // If the row was written while the clock was wrong, the replica may still have to correct its timestamp. It
+        // does so now, because the timestamp of this write must be later than the corrected one.
         self.correct_date(key, batch)?;
         // The policy of a collection is a document too, with its own way to merge.
         match edit {
@@ -129,7 +131,8 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         if update.is_removal() && self.document(key, batch)?.is_none() {
-            // A removal creates no document. It is applied to an empty one only to report a broken rule.
+            // Removing an element must not create the document. The update is still applied to an empty one, so that
+            // the caller gets an error if the update breaks a merge rule.
             update.apply(Document::default(), &plain.rules).map_err(FullError::Rule)?;
             return Ok(None);
         }
@@ -240,9 +243,10 @@ impl Replica {
 
     /// The timestamp of a put with this time to live, which follows the `last` write or delete of its document.
     ///
-    /// The timestamp is [marked](Timestamp::shortens_life) if an earlier version may expire later than this one. A node
-    /// that has only the earlier version needs the mark when it receives the expiry of this one. Without the mark, it
-    /// would judge by the longer lifetime, conclude that the expiry came too early, and keep the document.
+    /// The timestamp is [marked](Timestamp::shortens_life) if an earlier version may expire later than this one.
+    /// Suppose that a peer misses this put, and receives only the expiry that ends it. That peer still has the earlier
+    /// version, whose lifetime has not ended. Without the mark, the peer would conclude that the expiry came too early,
+    /// and keep the document.
     fn timestamp_of_put(
         &mut self,
         key: &Key,
@@ -261,8 +265,9 @@ impl Replica {
         // After a delete, the lifetime of the deleted version is unknown, so it may be longer than the new one.
         let follows_delete = !last.newest.is_expiry() && self.deletes.binding().has(key);
         let is_outlived = lifetime(&policy, last).is_none_or(|lifetime| last.newest.wall() + lifetime > end);
-        // The mark is the highest bit of the HLC counter. In a timestamp that is ahead of the clock, that counter
-        // orders the writes, so the mark is left out.
+        // The mark is the highest bit of the HLC counter, so setting it makes the timestamp later. While timestamps are
+        // ahead of the clock, only that counter orders the writes. The mark would distort that order, so it is left
+        // out.
         let is_ahead = is_later(stamp.wall(), self.clock.time());
         if (follows_delete || is_outlived || last.newest.shortens_life()) && !is_ahead {
             return Ok(stamp.shortening_life());
@@ -386,8 +391,8 @@ impl Replica {
         let written = lifecycle.edited.unwrap_or_default();
         let lifecycle = Lifecycle { generation: Generation::recreated_after(lifecycle.tombstone), ..lifecycle };
         let text = document.to_json();
-        // A document that needs neither merge rules nor the extra value types of document format 2 is encoded directly,
-        // because building it in Automerge costs ten times as much.
+        // Building a document in Automerge costs ten times as much as encoding its first change directly. The direct
+        // way works unless the document needs merge rules or *format 2*, which adds packed values and keyed lists.
         if encoding.rules.is_empty()
             && !encoding.uses_format_2(document, false)
             && let Some(change) = initial_change::encode(document, self.actor, written).map_err(FullError::Shape)?
@@ -414,7 +419,8 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         let content = Content::of(document, &encoding, full.doc.has_format_2)?;
-        // A patch may name fields that no document can have, to remove them.
+        // A patch that removes fields may name ones that no document can have. Estimating its memory then fails, and
+        // the estimate for the whole document is used instead.
         let weigh = |patch| Content::of(patch, &encoding, full.doc.has_format_2).unwrap_or(content).weight;
         self.memory.check_edit(&full.doc, content.weight, patch.map(weigh))?;
 
@@ -477,8 +483,8 @@ impl Replica {
         Ok(Some(since))
     }
 
-    /// Deletes the document, and leaves its history as it is. Nothing changes if there is none. An expired one is deleted
-    /// too, because a longer time to live would bring it back.
+    /// Deletes the document if it exists, and leaves its history as it is. An expired document is deleted too, because
+    /// it would return if somebody raised its time to live.
     fn delete(
         &mut self,
         key: &Key,
@@ -539,13 +545,15 @@ fn has_increments(encoding: &Encoding<'_>) -> bool {
     encoding.increments.is_some_and(|increments| increments.values().any(|by| *by != 0))
 }
 
-/// Checks that `changes` fit into a frame when they are stored.
+/// Checks that `changes`, compressed as they will be stored, fit into one frame to a peer.
 fn check_changes(changes: &[u8]) -> Result<(), ReplicaError> {
     chunk::excess(changes, MAX_CONTENT).map_or(Ok(()), |size| Err(ReplicaError::TooLarge { size }))
 }
 
 /// Removes the fields of a deleted document, and returns the change. A delete itself only sets a timestamp in the row.
-/// The change gets that timestamp: another node may have recreated the document since, and its new fields must stay.
+///
+/// The change gets the timestamp of the delete, and not the present time. Another node may have recreated the document
+/// since the delete. Its fields are then later than this change, and win over it.
 fn clear_deleted(full: &mut Full) -> Result<Vec<u8>, FullError> {
     if full.lifecycle.is_live() {
         return Ok(Vec::new());

@@ -71,9 +71,9 @@ impl Inbox {
         self.calls.is_empty() && self.others.is_empty()
     }
 
-    /// Whether the driver may gather more messages: no caller waits for an answer, and the batch is not full. Any
-    /// message other than an event or a frame ends the wait, because its sender waits for an answer or for the driver
-    /// to stop.
+    /// Whether the driver may gather more messages: no caller waits for an answer, and the batch is not full. Only a
+    /// frame (a message of a peer) or an event (such as a new connection) can wait. The sender of any other message
+    /// waits for an answer, or for the driver to stop.
     pub(super) fn may_wait(&self) -> bool {
         let is_of_peer = matches!(self.others.back(), Some(Message::Event(_) | Message::Frame { .. }));
         is_of_peer && self.calls.is_empty() && self.others.len() < MAX_BATCH
@@ -95,7 +95,7 @@ impl Inbox {
                 request: Request::Write { .. } | Request::WriteAll { .. } | Request::Await { .. } | Request::Conflicts { .. },
                 ..
             }
-            // These events decide which writes are permitted, so no write may overtake them.
+            // These events change the permissions of this node's site or pod, so no write may overtake them.
             | Message::Event(Input::Border(_) | Input::PodRights(_)) => self.calls.push_back(message),
             _ => self.others.push_back(message),
         }
@@ -124,11 +124,11 @@ impl Inbox {
             return None;
         }
         if turn.calls > 0 && self.turns_without_calls > 0 {
-            // The last turn worked only for peers, so this one commits its calls at once.
+            // Peers have had the whole previous turn, so they can wait while this turn commits its calls.
             return None;
         }
         if turn.others == 0 {
-            // Any other turn takes at least one message of the peers, even if it is full, so that they never starve.
+            // The turn takes its first message from peers even if the batch is full, so that peers never starve.
             turn.others_since = age;
         } else if is_full || turn.others >= MAX_BATCH || age >= turn.others_since + self.slice(turn) {
             return None;

@@ -1,9 +1,10 @@
 //! The store as the driver uses it: commits, recovery from failed commits, and the engine's reads.
 //!
-//! While commits fail, callers get the error and no frame leaves. The driver does not retry a failed batch: callers
-//! know that their writes failed, and neighbours offer their documents again. Every [`PROBE_INTERVAL`] the driver
-//! *probes* the disk: it writes some stored rows again unchanged, so the node notices by itself that the disk works
-//! again. An empty store has no such rows, so the next document from a peer serves as its probe.
+//! If a commit fails, its callers get the error, and the frames of its batch are not sent. The driver does not retry a
+//! failed batch: callers know that their writes failed, and neighbours offer their documents again. Every
+//! [`PROBE_INTERVAL`] the driver *probes* the disk: it writes some stored rows again unchanged, so the node notices by
+//! itself that the disk works again. An empty store has no such rows, so the next document from a peer serves as its
+//! probe.
 //!
 //! The *store* here is the node's database. After a failed commit it must be opened again, and until that succeeds it
 //! is *closed*. A closed store may still be readable. The node then goes on sending its documents, so it can still be
@@ -44,7 +45,10 @@ pub(super) struct Storage {
     pub(super) store: Arc<dyn Store>,
     pub(super) committed: watch::Sender<Seq>,
     pub(super) recent: Arc<RecentChanges>,
+    /// The secondary indexes that queries use.
     pub(super) indexes: Arc<Indexes>,
+    /// Keeps the indexes for the next process. Each index has a *checkpoint* in a file, and the ledger records the
+    /// changes since that checkpoint.
     index_journal: Journal,
     pub(super) partitions: Partitions,
     metrics: Arc<DriverMetrics>,
@@ -57,7 +61,7 @@ pub(super) struct Storage {
     outage: Option<Outage>,
     /// The engine's own writes, such as expiries, which stay in memory while the store is closed.
     unsaved: UnsavedWrites,
-    /// Checks the files of the store for damage, on a thread of its own. It has nothing to do with `unverified`.
+    /// Checks the files of the store for damage, on a thread of its own.
     verifier: Verifier,
     new_ledger: NewLedger,
     /// Whether the engine waits to load its ledger again.
@@ -127,7 +131,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Has the engine load its ledger, or build a new one. Opens the indexes that belong to it.
+    /// Has the engine load its ledger, or build a new one. Loads the secondary indexes too if the stored ledger is
+    /// still valid.
     pub(super) fn restore(&mut self, engine: &mut MeshEngine, now: Now) -> Result<(), ReadError> {
         let was_current = self.store.is_ledger_current();
         let mut loader = StoreLoader::new(&*self.store);
@@ -195,8 +200,9 @@ impl Storage {
         [probe, reload].into_iter().chain(polls).flatten().min()
     }
 
-    /// Whether a frame must wait until the store has been checked for damage, because the peer may give up its own
-    /// copies after the answer. [`Self::verified_frames`] returns the frame after the check.
+    /// Whether a frame must wait until the store has been checked for damage. Such a frame asks this node to confirm
+    /// what it stores, and the peer may then drop its own copies. [`Self::verified_frames`] returns the frame after the
+    /// check.
     pub(super) fn defers_frame(&mut self, input: &Input) -> bool {
         self.verifier.defers(input)
     }
@@ -214,8 +220,8 @@ impl Storage {
             Input::Frame { frame, .. } => Some(frame),
             _ => None,
         };
-        // A frame that names the peer's last commit is never dropped. The peer sends it only once, and its later frames
-        // depend on it.
+        // A peer sends the number of its last commit, so that this node can notice if the peer's disk later loses data.
+        // That frame is never dropped, because the peer sends it only once and its later frames depend on it.
         if frame.is_some_and(|frame| Frame::names_commit(frame)) {
             return false;
         }
@@ -367,8 +373,8 @@ impl Storage {
                 self.outage = Some(Outage::new(failures.min(1)));
             }
         }
-        // A commit to a closed store opens it, but always fails, because opening may recover rows that the batch did
-        // not know of. So only a second probe shows whether the store can write.
+        // A commit to a closed store opens it, but always fails: opening may recover rows that the engine did not see
+        // when it made the batch. So only a second probe shows whether the store can write.
         if was_closed && self.closed.is_none() {
             self.revert_unverified(engine);
             if let Some(outage) = &mut self.outage {
@@ -428,7 +434,8 @@ impl Storage {
             engine.set_disk_fault(None);
             self.metrics.health().set_commits(CommitState::Durable);
         } else if Instant::now() < next_probe {
-            // Only unverified keys are left. They wait for the next probe: reading them is slow on such a disk.
+            // Commits work again, but some unverified rows could not be read. The next attempt waits for the next
+            // probe, because failing reads are slow.
             return;
         }
         self.closed = None;

@@ -1,8 +1,8 @@
 //! Prepares writes, and queues them for the [driver](crate::driver).
 //!
 //! Most edits pass through unchanged. If the node encrypts documents, the engine sees only ciphertext and cannot merge.
-//! The handle then reads the document, merges the patch, and writes the result on the condition that the document has
-//! not changed. If it has changed, the handle tries again.
+//! The handle then reads the document's *row* (its stored form), merges the patch, and writes the result on the
+//! condition that the row has not changed. If the row has changed, the handle tries again.
 
 use super::documents::{content, parse};
 use super::{HandleError, NodeHandle};
@@ -130,8 +130,8 @@ impl NodeHandle {
     fn row_to_encrypt(&self, key: &Key, is_merge: bool) -> Result<Option<Row>, HandleError> {
         let backend = self.backend()?;
         let row = backend.store.read(key)?;
-        // The document may exist although this node lacks its content, because the disk has lost it or the node has
-        // quarantined it. A merge would then drop its other fields. A put replaces them anyway.
+        // The document may exist although this node lacks its content: the disk has lost the row, or the node could not
+        // store a version from a peer. A merge would then drop the document's other fields. A put replaces them anyway.
         if is_merge {
             backend.check_not_missing(&Present(&*backend.store), key, row.is_some())?;
         }
