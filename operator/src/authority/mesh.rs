@@ -38,9 +38,11 @@ pub(crate) fn selector() -> String {
 pub struct PreviousAuthority<'a> {
     /// Public key in the status.
     public_key: Option<&'a str>,
-    /// The UID that this mesh has adopted from an earlier PeatMesh of its name, for example from the labels of pods. A
-    /// PeatMesh that is restored from a backup has no status, so only this UID shows that it had a CA. It is set only
-    /// for a hub or a site, because other clusters trust their CA and would reject a new one.
+    /// The UID that this mesh has adopted from an earlier PeatMesh of the same name. A PeatMesh that is restored from a
+    /// backup has no status, so only this UID shows that it had a CA.
+    ///
+    /// This is set only for a hub or a site, because other clusters trust its CA and would reject a new one. Any other
+    /// mesh gets a new CA if it has neither a Secret nor a public key in its status.
     earlier_uid: Option<&'a str>,
     /// The annotation `peat.mesh/replace-authority`: the public key or UID of the lost CA that the user allows the
     /// operator to replace.
@@ -176,12 +178,12 @@ impl MeshAuthorities {
     /// Replaces the CA of `mesh` with one that was restored from a backup, and returns whether it did. `other` is the
     /// mesh UID in the name of the restored Secret.
     ///
-    /// If a restore creates the PeatMesh before its Secret, the operator creates a new CA, which the mesh's sites do
-    /// not trust. This function brings the old CA back once its Secret exists too. The mesh keeps its UID, so that its
-    /// running pods stay members.
+    /// If a restore creates the PeatMesh before its Secret, the PeatMesh has a new UID, and the operator creates a new
+    /// CA for it, which the mesh's sites do not trust. This function brings the old CA back once its Secret exists too.
+    /// The mesh keeps its UID, so that its running pods stay members.
     ///
-    /// The restored CA must be older than the current one, and known to sites or a hub. No site or hub may rely on the
-    /// current CA yet (`CertificateAuthority::is_superseded_by`).
+    /// This function replaces the CA only if the restored one is older, and sites or a hub know it. It never replaces a
+    /// CA that a site has joined or a hub has certified (`CertificateAuthority::is_superseded_by`).
     pub async fn adopt_restored(
         &self,
         mesh: &ValidatedMesh,
@@ -197,8 +199,8 @@ impl MeshAuthorities {
         if !self.update(mesh, Some(watched_version), take_over).await? {
             return Ok(false);
         }
-        // The mesh's own Secret has the CA now, so the restored Secret is deleted. The operator would not record later
-        // revocations in it, and a recreated PeatMesh could adopt that outdated copy.
+        // The mesh's own Secret has the CA now, so the restored Secret is deleted. If it stayed, it would miss later
+        // revocations, and a recreated PeatMesh could adopt that outdated copy.
         let unchanged = Preconditions { uid: stored.uid(), resource_version: stored.resource_version() };
         match self.secrets.delete(&secret.name, &DeleteParams::default().preconditions(unchanged)).await {
             Err(source) if !is_not_found(&source) => Err(secret.failed("delete", source)),

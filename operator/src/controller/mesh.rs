@@ -15,7 +15,8 @@
 //!
 //! The controller uses no finalizer, so that a mesh can be deleted without the operator. It keeps the CA and the
 //! ConfigMaps of a deleted mesh until the last of its pods has terminated. If a user recreates the PeatMesh under the
-//! same name before that, the new mesh adopts the CA, the ConfigMaps and the pods.
+//! same name before that, the new mesh *adopts* the UID of the deleted one, and with it the CA, the ConfigMaps and the
+//! pods. In this file, `record.uid` and `mesh.uid` are then the adopted UID, and differ from `metadata.uid`.
 //!
 //! A mesh can join a mesh in another cluster, with an invitation from that mesh. The joining mesh is then a *site*, and
 //! the other one is its *hub*.
@@ -336,9 +337,9 @@ impl MeshController {
         let namespace = caches.namespace(&mesh.key.namespace);
         let spec = mesh.persistence.as_ref().map(|spec| store::in_namespace(spec, &namespace.annotations));
         let objects = spec.map(|spec| store::build(mesh, &spec, owner, &config, &limits));
-        // The stores of a site can serve a container image registry, through which the hub delivers upgrades of Peat.
-        // The stores are also the site's only link to the hub, so the hub could not repair them after a bad upgrade.
-        // The operator must therefore be able to roll back their image itself (`upgrade.rs`).
+        // `site` turns on the automatic rollback of a failed upgrade of the stores (`upgrade.rs`). A site needs that if
+        // its stores serve the container image registry through which the hub delivers upgrades of Peat. The hub could
+        // not deliver a repair to such stores once they are down.
         let site = match self.settings.operator_image.as_deref() {
             Some(operator_image) if mesh.join.is_some() && mesh.registry.is_some() => {
                 Some(Site { operator_image, has_hub: is_true(object, HUB_CONNECTED) })
@@ -443,9 +444,9 @@ impl MeshController {
         })
     }
 
-    /// Deletes the ConfigMaps and the CA of a deleted mesh, and the Secrets with its invitations from a hub. The CA's
-    /// Secret is deleted last: it has the only record of the mesh's name, which a retry needs to find the other
-    /// objects.
+    /// Deletes the ConfigMaps and the CA of a deleted mesh, and the Secrets in which a site keeps invitations from its
+    /// hub. The CA's Secret is deleted last: it has the only record of the mesh's name, which a retry needs to find the
+    /// other objects.
     async fn clean_up(&self, uid: &str) -> Result<(), MeshError> {
         let uid = MeshUid(uid.to_owned());
         self.lock_bootstrap().remove(&uid.0);
@@ -490,8 +491,9 @@ fn own_status(object: &PeatMesh) -> Option<PeatMeshStatus> {
     Some(own)
 }
 
-/// The state of the CA for the new status. After an error, the status keeps the certificates that it has: they show that
-/// the mesh has had a CA, so that the operator does not replace a lost one unasked.
+/// The state of the CA for the new status. After an error, the status keeps its previous certificates. Without them,
+/// the operator would take a mesh whose Secret is lost for a new mesh. It would create a new CA, which the running
+/// nodes do not trust.
 fn authority_state(ensured: &Result<CaAndConfigMaps, MeshError>, object: &PeatMesh) -> AuthorityState {
     match ensured {
         Ok(ensured) => AuthorityState::Ready(ensured.authority.describe(Timestamp::now())),

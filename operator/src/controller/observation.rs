@@ -43,11 +43,13 @@ pub(super) fn observe(
     known.retain(|record| !record.is_store());
     let registered = known.iter().filter(|record| record.registered_node().is_some()).count();
     let mut pods = caches.pods.by_index(&mesh.uid.0);
-    // A pod's persistent volume makes the mesh durable only once the pod has joined, and so receives the documents.
+    // The condition `Durable` reports whether the documents would outlast all pods. A pod's persistent volume counts
+    // for it only once the pod has joined the mesh, because the pod receives no documents before that.
     let has_pod_volumes = pods.iter().any(|pod| pod.has_ready_store_volume && caches.has_joined(&pod.uid));
     pods.retain(|pod| pod.is_live() && !is_store(&mesh.key, &pod.namespace, &pod.name));
-    // A pod may have no PeatPeer, because a quota has refused it or the mesh no longer admits the pod's namespace. Such
-    // a pod still counts as a known peer, so that the status shows fewer registered peers than known ones.
+    // The status counts each pod with a sidecar as a *known* peer, and as *registered* once its node has joined the
+    // mesh. A pod may have no PeatPeer, because a quota has refused that object or the mesh no longer admits the pod's
+    // namespace. Such a pod still counts as known, so that users see that it has not joined.
     let without_peer = pods.iter().filter(|pod| caches.peers.by_index(&pod.uid).is_empty()).count();
     Observed {
         authority,

@@ -86,9 +86,9 @@ impl StoreApplier {
                 (Written::default(), false)
             }
         };
-        // If the stores are the site's image registry, they cannot pull their own image again. So `upgrade::guard`
-        // creates a DaemonSet whose pods use Peat's images, which keeps the kubelet from garbage-collecting them. No
-        // other mesh needs that DaemonSet, so it is deleted here.
+        // Deletes the DaemonSet that `upgrade::guard` creates, unless the stores serve a site's image registry. Such
+        // stores serve their own image, so the kubelet cannot pull it while they are down. The DaemonSet's pods use
+        // Peat's images, which keeps the kubelet from garbage-collecting them.
         if site.is_none() || objects.is_none() {
             write::<DaemonSet>(client, mesh, &held_images::name(&mesh.key.name), None).await?;
         }

@@ -205,7 +205,7 @@ impl Limits {
         let is_guaranteed = request.is_some() && request == limit;
 
         // A missing request or limit gets the default that the API server would fill in. If there is no default but the
-        // API server demands a value, it gets one of the `Thresholds`.
+        // API server demands a value, the request becomes `min_useful` and the limit `reduced_limit`.
         let default_request = self.ranges_of("Container").find_map(|item| amount(&item.default_request, name));
         let request = match request.or(limit).or(default_request) {
             Some(request) => request,
@@ -239,8 +239,8 @@ impl Limits {
             *limit = (*limit).min(granted.times(ratio, step).max(granted));
         }
 
-        // A limit below `min_useful` is accepted only if the mesh or the pod has asked for so little. A request only
-        // reserves resources, so it may be capped as far as `step`.
+        // A limit below `min_useful` is accepted only if the mesh or the pod has asked for so little. A low request
+        // does not restrict what the node can use, so the request may be as low as `step`.
         let is_limit_enough = match (limit, wanted_limit) {
             (Some(limit), Some(wanted)) => limit >= min_useful.min(wanted).max(min),
             _ => true,
@@ -282,9 +282,9 @@ impl Limits {
         let others = effective_amount(pod, name, field);
         let of_container = self.ranges_of("Container").filter_map(|item| amount(&item.max, name));
         let of_pod = self.ranges_of("Pod").filter_map(|item| Some(amount(&item.max, name)? - others));
-        // The sidecar keeps `wanted` if the quota has an `ample` amount left. Otherwise it takes at most
-        // `reduced_limit`. For the CPU limit, ample means ten times `wanted`: a lower CPU limit only slows the node
-        // down, and lets more pods fit into the quota.
+        // `ample` is how much of a quota must be unused for the sidecar to get `wanted`. With less, the sidecar gets at
+        // most `reduced_limit`. Normally `ample` equals `wanted`. For the CPU limit it is ten times as much, because a
+        // lower CPU limit only slows the node down, and lets more pods fit into the quota.
         let is_shared = name == "cpu" && field == Field::Limit;
         let ample = if is_shared { wanted.times(Amount::milli(10_000), step) } else { wanted };
         let of_quotas = self.quotas_of(name, field, pod).map(|(hard, used)| match hard - used - others {

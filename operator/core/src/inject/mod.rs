@@ -57,8 +57,8 @@ const GENERATED_NAME: &str = "peat.mesh/store-volume keeps nothing for a pod wit
 
 /// Name of a mesh that does not exist. The command `peat-operator check` uses it to test that the API server calls the
 /// webhook: it creates a pod for this mesh in a dry run, and expects the webhook's error in the pod's annotation
-/// `peat.mesh/status`. The API server would not return a refused pod, so the webhook never refuses this one for its
-/// missing mesh.
+/// `peat.mesh/status`. The command can read that annotation only if the pod is admitted. So the webhook never refuses a
+/// pod because this mesh is missing.
 pub const CHECK_MESH: &str = "peat-check-of-an-installation";
 
 /// The operator's configuration for sidecars.
@@ -216,8 +216,8 @@ fn is_of_other_mesh(pod: &Pod, id: &str, mesh: &ValidatedMesh) -> bool {
 /// rollout then stalls, instead of replacing working pods with pods that have no sidecar.
 fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
     let InjectRequest { namespace, meshes, .. } = *request;
-    // The label of a namespace requests a sidecar for its static and Windows pods too. These can never have one, so a
-    // refusal would block them for good.
+    // The label `peat.mesh/inject: enabled` on a namespace requests a sidecar for all its pods. Static pods and Windows
+    // pods can never have one, so a refusal would block them for good.
     if is_static_or_windows(request) {
         return false;
     }
@@ -334,8 +334,9 @@ fn settings_of(request: &InjectRequest<'_>, template: &SidecarTemplate<'_>) -> P
     // A pod with `generateName` has no name yet: the API server generates it after the mutating webhooks.
     let name = request.pod.metadata.name.as_deref().unwrap_or_default();
     let account = spec.and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
-    // The mesh's `spec.podRights` can restrict which documents a pod may read and write. The pod's name serves only to
-    // exempt the mesh's stores. Their names are never generated, so an empty name does no harm.
+    // The mesh's `spec.podRights` can restrict which documents a pod may read and write. If it does, the node must
+    // delay API calls until it has received its rights, or it could accept a forbidden write. `restriction` uses `name`
+    // only to recognize the mesh's stores, which are never restricted. Their names are never generated.
     settings.is_restricted = template.mesh().pod_rights.restriction(request.namespace.name, account, name).is_some();
 
     // On the volume that `peat.mesh/store-volume` names, the database's directory is named after the pod. So only a

@@ -31,7 +31,8 @@ pub(super) struct Overrides {
     /// Seconds for which applications wait for the first sync.
     pub(super) first_sync_timeout: u64,
     /// The collections, or partitions of collections, that the Peat node replicates as a partial replica. Each entry is
-    /// `COLLECTION` or `COLLECTION:PARTITION`. Empty: the node replicates all documents.
+    /// `COLLECTION` or `COLLECTION:PARTITION`. A document's partition is its ID up to the first colon. If the list is
+    /// empty, the node replicates all documents.
     pub(super) hold: Vec<String>,
     /// Name of the pod's volume in which the node keeps its database and its private key.
     pub(super) store_volume: Option<String>,
@@ -123,8 +124,8 @@ impl Reader<'_> {
     }
 
     /// The documents that the pod's node replicates: those that the annotation `peat.mesh/hold` lists, or else those of
-    /// the mesh's `spec.sidecar.hold`. The annotation can only narrow the mesh's list, because the node would never
-    /// receive any other documents.
+    /// the mesh's `spec.sidecar.hold`. The annotation can only narrow the mesh's list. That list also applies to the
+    /// mesh's stores and its other pods, so none of them could send this node any other documents.
     fn hold(&self) -> Result<Vec<String>, InjectError> {
         let of_mesh = &self.mesh.sidecar.hold;
         let all = hold::entries(of_mesh.iter().map(String::as_str)).unwrap_or_default();

@@ -117,8 +117,10 @@ fn evictable_volumes(pod: &Pod, template: &SidecarTemplate<'_>) -> String {
     names.join(",")
 }
 
-/// Raises the resources of the pod as a whole by the sidecar's. They must be at least the sum of all containers, and the
-/// API server has already set missing requests to that sum.
+/// Adds the sidecar's requests and limits to the pod-level ones in `spec.resources`.
+///
+/// The API server rejects a pod whose containers together request more than `spec.resources`. It has already set
+/// missing pod-level requests to the sum of the existing containers, which leaves nothing for the sidecar.
 fn raise_pod_resources(pod: &ResourceRequirements, sidecar: &ResourceRequirements) -> Vec<PatchOperation> {
     let mut ops = Vec::new();
     for (field, amounts, preferred, fallback) in [

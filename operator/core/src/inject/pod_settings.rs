@@ -28,8 +28,8 @@ pub(super) struct PodSettings {
     pub(super) ids: UserIds,
     /// The pod has the QoS class Guaranteed. To keep that class, the sidecar's requests must equal its limits.
     pub(super) is_guaranteed: bool,
-    /// A container limits its ephemeral storage. The kubelet then evicts the pod if its volumes exceed the sum of such
-    /// limits, so the sidecar needs a limit too, which adds the space for its database to that sum.
+    /// A container limits its ephemeral storage. The kubelet then evicts the pod if its disk usage exceeds the sum of
+    /// its containers' limits. The sidecar's database counts as usage, so the sidecar needs a limit too.
     pub(super) limits_disk: bool,
     /// The sidecar's limit of ephemeral storage, once it has been fitted to the LimitRanges and quotas of the namespace.
     pub(super) fitted_disk_limit: Option<Amount>,
@@ -108,8 +108,10 @@ impl PodSettings {
 
 impl UserIds {
     /// The ids of the first container that runs as a user other than root, because the sidecar never runs as root. If
-    /// the containers set only root, this returns root's ids, so that the sidecar knows to set another user. If they
-    /// set no user, this returns no ids.
+    /// no container has a user id, this returns no ids.
+    ///
+    /// If the only user id is 0, this returns it, and `sidecar.rs` then gives the sidecar a fixed user other than root.
+    /// A sidecar without ids could inherit root from the pod's security context.
     ///
     /// The security context of the pod is not enough: OpenShift assigns ids from the namespace's range to each
     /// container before it calls webhooks.

@@ -69,15 +69,15 @@ fn deciding_value<'a>(of_pod: Option<&'a String>, namespace: NamespaceView<'a>) 
     }
 }
 
-/// The meshes that a pod may have meant if its request names no existing mesh. The webhook refuses the pod if one of
-/// them has the profile Production. `of_pod` is the pod's annotation `peat.mesh/inject`.
+/// The meshes that a pod may have meant if it requests no existing mesh. The webhook refuses the pod if one of them has
+/// the profile Production. `of_pod` is the pod's annotation `peat.mesh/inject`.
 ///
 /// These meshes count:
 ///
 /// - Every mesh in the pod's namespace.
 /// - Every mesh whose label selector matches the pod's namespace.
-/// - A mesh that admits all namespaces, but only if the request has its name or its namespace, ignoring case. Such a
-///   mesh may belong to another tenant, so it must not block unrelated pods.
+/// - A mesh that admits all namespaces, but only if it has the name or the namespace of the requested mesh, ignoring
+///   case. Such a mesh may belong to another tenant, so it must not block unrelated pods.
 pub(super) fn possibly_meant(
     of_pod: Option<&String>,
     namespace: NamespaceView<'_>,

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{mesh::ValidatedMesh, node_flags, quantity::Amount};
 
-/// Size limit of the volumes for key and socket, which hold a few small files.
+/// Size limit of the volumes for the node's private key and its Unix sockets, which hold a few small files.
 const MEMORY_VOLUME_SIZE: &str = "1Mi";
 /// The resource against which the kubelet counts disk-backed `emptyDir` volumes.
 pub(super) const DISK: &str = "ephemeral-storage";
@@ -77,8 +77,8 @@ impl<'a> SidecarTemplate<'a> {
 
     /// The container and the volumes for a store of the mesh, which runs as `user`.
     ///
-    /// A store keeps the data for the other pods. So it does not wait for a first sync, and if the mesh enables files,
-    /// it keeps all files that fit on its volume.
+    /// A store keeps the data for the other pods. So it does not wait for a first sync. If the mesh lets applications
+    /// share files in addition to documents, a store keeps all such files that fit on its volume.
     pub(crate) fn for_store(
         mesh: &'a ValidatedMesh,
         config: &'a InjectConfig,
@@ -95,7 +95,7 @@ impl<'a> SidecarTemplate<'a> {
         Ok((container, template.volumes()))
     }
 
-    /// Where the sidecar is to serve the API. `None`: at the socket only.
+    /// The TCP port of the API, or `None` if the sidecar serves the API only at its Unix socket.
     pub(super) fn api_port(&self) -> Option<u16> {
         self.overrides.api_port.unwrap_or(self.mesh.sidecar.api_port)
     }
@@ -230,8 +230,9 @@ impl<'a> SidecarTemplate<'a> {
             vars.push(value(env::DOCUMENT_FORMAT, &format.to_string()));
         }
         vars.extend(mesh.sidecar.env.iter().chain(&overrides.env).cloned());
-        // The node needs a disk limit in its environment only if its database is in an `emptyDir`. A store reads the
-        // size of its PersistentVolumeClaim from the mesh's ConfigMap instead.
+        // Only a database in an `emptyDir` counts towards the disk usage at which the kubelet evicts the pod. A
+        // database on a persistent volume therefore gets no limit here. For stores, the operator writes the size of the
+        // volume into the mesh's ConfigMap, where it can change without a restart.
         if self.store_volume().is_none() && !settings.keeps_data {
             self.limit_disk(&mut vars, settings.fitted_disk_limit);
         }
@@ -390,7 +391,8 @@ fn security_context(ids: UserIds) -> SecurityContext {
 }
 
 /// The command of both probes. It succeeds if the node has opened its database and serves the API, even without peers.
-/// It lists `PROBED_COLLECTION`, because even a partial replica has that collection.
+/// A partial replica refuses to list a collection that it does not replicate. So the command lists `PROBED_COLLECTION`,
+/// which every node replicates.
 ///
 /// The probes run a command instead of connecting to a port, because service meshes redirect connections to a proxy.
 /// That proxy starts after the sidecar and may demand mutual TLS. The command exists in every release of the node, so

@@ -130,8 +130,8 @@ pub fn status(
     conditions.push(durable(&stores, has_pod_volumes));
     let mut old = old.to_vec();
     // While the stores differ from the spec, `progress` reports `Reconciling`. If a fault outlasts a timeout, it
-    // reports `Stalled`. That timeout counts from the transition time of the old condition, so dropping that condition
-    // after a change of the spec restarts the timeout.
+    // reports `Stalled`. That timeout counts from the transition time of the old condition. A changed spec should get
+    // the whole timeout, so the condition of an earlier generation is dropped.
     old.retain(|c| !is_progress(&c.type_) || c.observed_generation == mesh.generation);
     let progress = match &mesh.sidecar_error {
         Some(error) => Some(NewCondition::met(condition::STALLED, error.category(), error.to_string())),
@@ -163,8 +163,9 @@ pub fn status(
     }
 }
 
-/// The status of an invalid mesh. It keeps the CA's certificates from `old`, the current status. They show that the
-/// mesh has had a CA, so that the operator does not replace a lost one unasked.
+/// The status of an invalid mesh. It keeps the CA's certificates from `old`, the current status. Without them, the
+/// operator would take a mesh whose Secret is lost for a new mesh. It would create a new CA, which the running nodes do
+/// not trust.
 pub fn rejected(
     error: &ValidateError,
     generation: Option<i64>,
@@ -247,8 +248,8 @@ fn accepted(mesh: &ValidatedMesh, applied: Option<&Resources<Applied>>) -> NewCo
     }
 }
 
-/// Describes the stores and the wait for the first sync, for the message of `Accepted`. The profile can set both, and
-/// users would not see that in the spec. Each part ends with `; `.
+/// Describes the stores and the wait for the first sync, for the message of `Accepted`. The profile Production has
+/// defaults for both, which do not appear in the spec. Each part ends with `; `.
 fn describe_profile_settings(mesh: &ValidatedMesh) -> String {
     let mut text = String::new();
     if let Some(stores) = &mesh.persistence {

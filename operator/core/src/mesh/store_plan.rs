@@ -100,8 +100,8 @@ impl Stores {
             }
             // The store is running, and has not finished its handover.
             Some(_) => false,
-            // The pod is missing or not running, so it cannot hand over. The user has given up the store's data by
-            // deleting its claim.
+            // The pod is missing or not running, so it cannot hand over. The user has also deleted its claim, which the
+            // operator takes as consent to lose the data.
             None if self.is_claim_deleted(ordinal) => true,
             // The pod is missing or not running, and its claim stays. The store may be removed only if it cannot have
             // any document.
@@ -127,8 +127,8 @@ impl Stores {
 /// Whether a claim without data must be created again to fit `spec`. `template`: that of the present StatefulSet.
 fn is_stale(claim: &StoreClaim, spec: &PersistenceSpec, template: Option<&StoreClaim>) -> bool {
     let has_size_changed = template.is_some_and(|template| template.compare_size(spec).is_ne());
-    // A claim that is larger than the spec is normally good enough. While the template still has another size, the user
-    // has just changed the size. The claim must then match exactly, so that a reduction takes effect too.
+    // A claim that is larger than the spec is normally good enough. But if the template differs from the spec, the user
+    // has just changed the size. The claim must then match the spec exactly, so that a reduction takes effect too.
     let size = claim.compare_size(spec);
     let has_wrong_size = if has_size_changed { size.is_ne() } else { size.is_lt() };
     // A spec without a storage class accepts any, because the claim may have got the cluster's default class. If the

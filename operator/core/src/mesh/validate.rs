@@ -143,7 +143,7 @@ pub struct ValidatedMesh {
     pub registry: Option<peat_crds::mesh::RegistrySpec>,
     /// Settings for all sites that join this mesh.
     pub sites: SitesSpec,
-    /// Whether the mesh has the profile Production. A hub with this profile also restricts the rights of its sites.
+    /// Whether the mesh has the profile Production. A hub with this profile restricts the rights of its sites.
     pub is_production: bool,
     /// Lifetime of the certificates of sites.
     pub site_certificate_ttl: Duration,
@@ -155,8 +155,8 @@ pub struct ValidatedMesh {
     pub pod_rights: peat_federation::PodRights,
     /// `spec.documentFormat`.
     pub document_format: Option<i32>,
-    /// `spec.discovery.bootstrapPeers`: how many members the operator tells each node to dial, 1 to 16. Despite its
-    /// name, this field does not set the bootstrap peers in the ConfigMap.
+    /// How many members the operator tells each node to dial, 1 to 16. Users set it as `spec.discovery.bootstrapPeers`,
+    /// although it does not set the bootstrap peers in the ConfigMap.
     pub peers_per_node: usize,
     /// Lifetime of a node certificate.
     pub certificate_ttl: Duration,
@@ -321,8 +321,8 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
 /// - Applications wait up to 24 hours for the documents of their own cluster. They never wait for the hub, which may be
 ///   offline for weeks.
 /// - Applications can share files through the mesh.
-/// - Documents merge field by field, except in the collection `platforms`. It has status reports that their authors
-///   write repeatedly, so the later write replaces the whole document.
+/// - Documents merge field by field, except in the collection `platforms`. There, the later write replaces the whole
+///   document. That suits the status reports in this collection, each of which one node writes repeatedly.
 /// - The stores of a site fetch container images only for their own operating system and CPU architecture.
 fn for_production(spec: &SidecarSpec, is_site: bool) -> SidecarSpec {
     let mut spec = spec.clone();
