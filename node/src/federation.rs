@@ -4,6 +4,9 @@
 //! can dial. The hub signs a certificate for each site, and a *notice*: its revocation list, which also announces the
 //! gateways. The state contains the hub's keys, the latest notice, and the certificate of this node's site.
 //!
+//! A site can admit machines of its own, and then acts as their hub. Its state then has two *roles*, each with its own
+//! keys and notice: one as a site of its hub, and one as the hub of those machines.
+//!
 //! # How a site joins
 //! 1. A machine reads its invitation in `config/join.rs`. A pod receives the state from its operator in
 //!    `membership/sites.rs`. Both pass it to [`Federation::install`].
@@ -16,7 +19,8 @@
 //! 5. While the site is connected, [`routes`] checks the addresses of the hub, and [`reports`] reports the site's
 //!    health. While the site is disconnected, [`relays`] tries each known relay server in turn.
 //!
-//! A renewal, or a return after any absence, repeats steps 2 to 4 with the same request (`docs/adr/0025-sites.md`).
+//! To renew its certificate, or to replace one that expired while it was offline, a site repeats steps 2 to 4 with the
+//! same request (`docs/adr/0025-sites.md`).
 
 pub(crate) mod bundle;
 mod relays;
@@ -87,11 +91,9 @@ impl Federation {
             *current = state.map(Arc::new);
             is_changed
         });
-        // The new state may lack revocations if the hub's operator was restored from a backup. So `learn` compares it
-        // with the earlier notices, and queues each notice with a missing revocation for that operator.
-        //
-        // A node has one notice for each of its *roles*: it can be a site towards its hub, and a hub towards the
-        // machines that its own site has admitted.
+        // If the hub's operator was restored from a backup, its new notice may lack revocations. `learn` detects an
+        // earlier notice that has such a revocation, and queues that notice for the operator, which recovers the
+        // revocation from it.
         for role in earlier.iter().flat_map(|state| state.trust.roles()) {
             let _ = self.sites.learn(&Answer { notice: role.notice.clone(), ..Answer::default() });
         }
@@ -155,7 +157,7 @@ fn merge(new: Option<&SiteState>, current: Option<&SiteState>) -> Option<SiteSta
 }
 
 /// The border of a node without a site state. It lets no collection pass, because connections to the hub or to sites
-/// may last for another moment.
+/// may stay open for a moment after the node has lost its state.
 fn closed_border() -> Border {
     Border { send: Some(BTreeSet::new()), receive: Some(BTreeSet::new()), ..Border::default() }
 }

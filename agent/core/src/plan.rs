@@ -31,8 +31,8 @@ const UNHEALTHY_GRACE: Backoff = Backoff::new(Duration::from_secs(30), Duration:
 
 /// What to do next. Each step can be repeated: after a crash the agent observes and plans again.
 ///
-/// `repairs` is the early crash or the drift that a step repairs, if any. Such a step counts as a failed attempt even
-/// if it succeeds, so that a crash loop is repaired with exponential back-off.
+/// `repairs` is the failure that a step repairs, such as drift or a crash soon after the start. Such a step counts as a
+/// failed attempt even if it succeeds, so that a crash loop is repaired with exponential back-off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`repairs` is described above")]
 pub enum Step {
@@ -111,9 +111,9 @@ fn ensure_stopped(record: &Record, instance: &Instance) -> Step {
     if is_current(record, instance) { Step::Wait(None) } else { deploy(&record.attempts) }
 }
 
-/// Whether an exited instance stays stopped. Docker starts a crashed container again unless it was stopped, and the
-/// other services of a Compose project may still run. So for these two types, the function consults the copy of the
-/// record that the runtime keeps beside the instance, which shows whether the agent has stopped it.
+/// Whether an exited instance stays stopped. For a container or a Compose project, an exit does not prove that. Docker
+/// restarts a container that has only crashed, and a project counts as exited although some of its services may still
+/// run. So the function reads the instance's own copy of the record, which shows whether the agent has stopped it.
 fn stays_stopped(record: &Record, instance: &Instance) -> bool {
     let has_own_restarts = matches!(record.intent.spec, Spec::Container(_) | Spec::Compose(_));
     let made_from = if has_own_restarts && instance.drift.is_empty() { instance.record.as_ref() } else { None };
@@ -152,7 +152,8 @@ fn ensure_running(record: &Record, instance: &Instance, now: Time) -> Step {
         return Step::Deploy { repairs: if must_start { None } else { Some(failure) } };
     }
     let Some(crash) = crash else { return restart_if_unhealthy(record, instance, now) };
-    // Time spent in back-off does not count as running time.
+    // A crash counts as a failed attempt only if it comes within `START_SECONDS` of the start. That time counts from
+    // the end of the back-off at the earliest, because a crashed instance is down while it waits.
     let started_at = instance.started_at.max(attempts.retry_at.seconds());
     let was_stable = instance.started_at > 0 && now.seconds() >= started_at + START_SECONDS;
     Step::Start { repairs: if must_start || was_stable { None } else { Some(crash) } }
@@ -189,6 +190,8 @@ fn restore(record: &Record, observed: &Observed) -> Option<Step> {
     let is_down = match old.state {
         InstanceState::Paused => old.stall().is_some(),
         InstanceState::Removing => false,
+        // The old instance runs again if its restart policy says so, or if the agent has stopped it, as an update does.
+        // The second rule excludes a job, because it would run a second time.
         InstanceState::Exited { .. } => {
             restarts(&made_from.spec, old) || made_from.desired == Desired::Stopped && !made_from.spec.is_job()
         }
@@ -207,7 +210,8 @@ pub(crate) fn restarts(spec: &Spec, instance: &Instance) -> bool {
             Restart::OnFailure { max_retries } => code != 0 && (max_retries == 0 || restarts < max_retries),
             Restart::Always | Restart::UnlessStopped => true,
         },
-        // Services that should run, but were stopped or removed, are drift.
+        // A project restarts after an error, unless the failed service must not run again (`FAILED_JOB`). It also
+        // restarts if it has drift, such as a service that somebody has stopped or removed.
         Spec::Compose(_) => code != 0 && !instance.details.contains_key(FAILED_JOB) || !instance.drift.is_empty(),
         Spec::Vm(_) | Spec::System(_) => true,
     }
@@ -235,7 +239,7 @@ impl Record {
         self.attempts.retry_at = now.plus(MIN_DELAY);
     }
 
-    /// Records the result of a step. `jitter`: any random number.
+    /// Records the result of a step. `jitter` is a random number that varies the back-off.
     pub fn finish(&mut self, step: &Step, result: Result<(), Failure>, now: Time, jitter: u64) {
         match (step, result) {
             // A successful restore counts as an attempt too, so that a crash loop is restored with exponential
@@ -263,7 +267,7 @@ impl Record {
 }
 
 impl Attempts {
-    /// Records a failed step. `jitter`: any random number.
+    /// Records a failed step. `jitter` is a random number that varies the back-off.
     pub fn failed(&mut self, failure: Failure, now: Time, jitter: u64) {
         self.delay(now, jitter);
         // A crashed instance did start, so from now on its restart policy applies.
@@ -306,6 +310,8 @@ impl Attempts {
         now >= self.retry_at.plus(RESET_AFTER)
     }
 
+    /// Whether the last failure is *permanent*, so that only a new order causes another attempt. That is the case if a
+    /// retry would do harm (`is_final`), or cannot help, as with an invalid spec.
     pub(crate) fn is_permanent(&self) -> bool {
         self.last.as_ref().is_some_and(|failure| failure.is_final || failure.cause.is_permanent())
     }

@@ -2,7 +2,8 @@
 //!
 //! A *workload* is something that a machine's agent runs, such as a container. A *revision* is one version of its spec.
 //! A *deployment* says which machines run the workload, and in which revision. Each change gives the deployment a
-//! higher *generation*. *Headquarters* is where people run these commands.
+//! higher *generation*. *Headquarters* is where people run these commands. A command reads the fleet's documents from
+//! its Peat node into a `View`.
 //!
 //! A *rollout* brings a revision to the machines in *waves*, one group after another. A wave passes when its machines
 //! have stayed healthy for the *soak time*. The controller, which `rollout run` starts, gives each machine its revision
@@ -124,7 +125,8 @@ fn check_name_flag(args: &DeployArgs, workloads: usize) -> Result<(), CommandErr
 }
 
 /// Checks the flags against the present deployment. If the revision updates Peat's own software on the machines, this
-/// also checks that the revision neither restores access that was withdrawn, nor cuts a machine off from headquarters.
+/// also checks that the revision does not bring back a signing key or a mesh key that was replaced or removed, and does
+/// not cut a machine off from headquarters.
 fn check_workload(
     args: &DeployArgs,
     headquarters: &Headquarters,
@@ -152,6 +154,8 @@ async fn upload(
         // The preview needs the specs as they would be sent.
         return with_images::put(&headquarters.client, workloads, sources, Keep::DryRun).await;
     }
+    // A new binary of Peat itself is also uploaded as *deltas*: its differences from the binaries that the machines are
+    // likely to have.
     for workload in workloads.iter() {
         deltas::put(headquarters, view, (&deployment_name(args, workload), workload), sources).await?;
     }
@@ -355,7 +359,8 @@ fn dropped<'a>(name: &str, new: &Deployment, view: &'a View) -> Vec<&'a str> {
         if !old.selects(agent, &heartbeat.labels) || new.selects(agent, &heartbeat.labels) {
             continue;
         }
-        // A machine that `--recorded-only` has kept out has nothing to lose.
+        // With `--recorded-only`, a label counts only if a person has set it with `peat-agent machine set`. A machine
+        // that this rule excludes, and that has no assignment, has no workload to lose.
         let is_excluded = old.needs_records && !machine.record.makes_member(agent, old);
         if is_excluded && machine.terms(&old.workload).is_none() {
             continue;
@@ -396,9 +401,9 @@ fn add_revision(
     Ok(deployment)
 }
 
-/// Returns a message for each selected machine for which `revision` cannot be filled in. Its `${machine.KEY}` variables
-/// take their values from `peat-agent machine set`. A value may be missing, or may be a secret that the spec uses in a
-/// field that an error message could quote.
+/// Returns a message for each selected machine whose values do not fit the `${machine.KEY}` variables of `revision`. A
+/// person sets those values with `peat-agent machine set`. A value does not fit if it is missing. Neither does a
+/// secret, if the spec uses it in a field that error messages can quote.
 fn variable_problems(deployment: &Deployment, revision: Option<&Revision>, view: &View) -> Vec<String> {
     let members = view.reporting().filter(|(agent, _, it)| deployment.selects(agent, &it.labels));
     let problems =
@@ -477,13 +482,16 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     let (headquarters, view) = open(&signer).await?;
     let mut deployment = rollout::find_live(&view, &name)?.clone();
     let rollout = view.rollout(&name, &deployment);
-    // A deployment is *outdated* if this node lacks its latest change, as after a restore. The controller ignores an
-    // outdated deployment. A pause would give the deployment the newest generation, and so put its old content into
-    // effect, although the user only wants to stop the rollout.
+    // A deployment is *outdated* if this node lacks its latest change, as after a restore. `rollout.generation` reveals
+    // that, because it is the highest generation that any document shows. The controller ignores an outdated
+    // deployment. A pause would give the deployment the newest generation, and so put its old content into effect,
+    // although the user only wants to stop the rollout.
     if matches!(change, Change::Pause) && deployment.generation < rollout.generation {
         return Err(CommandError::Failed(format!("{name} is outdated, so its rollout stands still already")));
     }
-    // A change at another node may have dropped the wanted revision from the history, while its spec is still stored.
+    // If two nodes deploy concurrently, one change overwrites the other. The history then lacks the revision of the
+    // overwritten change, but its spec is still stored. If the user names that revision, it is put back into the
+    // history.
     if let Change::Undo { to_revision: Some(wanted), .. } = &change
         && deployment.history.iter().all(|revision| revision.name != *wanted)
     {

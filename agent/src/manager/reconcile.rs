@@ -99,13 +99,15 @@ impl Reconciler {
         } else if must_not_run {
             target.intent.desired = Desired::Stopped;
         }
-        // A started instance must stay up for some time before it counts as stable, and must get there before a
-        // deadline. `verdict_at` is when that is decided. The runtime sends no event for it, so the next pass is due
-        // then at the latest.
+        // An instance counts as stable once it has stayed up for some time, and as failed if it is not stable by a
+        // deadline. `verdict_at` is the time at which one of the two happens. The runtime sends no event then, so the
+        // next pass must run at that time at the latest.
         let verdict_at = self.workload.state().observation.track(&target, now());
         match plan(&target, &observed, now()) {
             Step::Tombstone if former_kind.is_some() => self.clear_former_kind(&record, kind).await,
             Step::Tombstone => self.tombstone(&record, runtime).await,
+            // This step must wait, because the runtime would get `record` and not `target`, and so could start the
+            // instance.
             Step::Deploy { .. } if must_not_run => Requeue::Later(None),
             Step::Wait(until) => {
                 // The agent may have been killed before it could record that the update succeeded.
@@ -122,8 +124,8 @@ impl Reconciler {
                 let current_step = CurrentStep { step, ordered_at: record.updated_at, has_failed: false };
                 if let Some(run) = start_time_to_remember(&record, &observed, &current_step.step) {
                     // Before the agent starts a container that runs to completion, it stores the time of the previous
-                    // start. After a crash, it can then tell whether the container has run. The next pass executes the
-                    // step.
+                    // start. If the agent crashes and then finds a different start time, it knows that the container
+                    // has run. The next pass executes the step.
                     self.update(&record, move |record| record.attempts.previous_started_at = Some(run.clone())).await;
                 } else if previous.as_ref() == Some(&current_step) {
                     // The step succeeded without any effect. Count that as a failure, or the loop would spin.
@@ -194,8 +196,9 @@ impl Reconciler {
         if let Err(failure) = result.clone()
             && failure.is_final
         {
-            // A final failure must be durable before it is reported, or a restart of the agent would deploy the
-            // revision again.
+            // A *final* failure is one that must not be retried. `update` below reports a change before it stores it,
+            // so a final failure is stored here first. Otherwise a restart of the agent could deploy a revision again
+            // that it has already reported as failed.
             let last = move |record: &mut Record| record.attempts.last = Some(failure.clone());
             self.store(record, last).await;
         }
@@ -271,8 +274,9 @@ impl Reconciler {
         let _ = self.manager.store.write(write, |_| {}).await;
     }
 
-    /// Marks the workload's action, its entry in the history of `ListActions`, as running. Usually an order has created
-    /// the action. A step without an order, such as a restart after a crash, gets a new one.
+    /// Marks the workload's *action* as running. An action is an entry in the history that the RPC `ListActions`
+    /// returns. Usually an order has created the action. A step without an order, such as a restart after a crash, gets
+    /// a new one.
     fn begin_action(&self, record: &Record, current_step: CurrentStep) {
         let Manager { actions, store, .. } = &*self.manager;
         let mut state = self.workload.state();

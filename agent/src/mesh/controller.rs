@@ -88,6 +88,7 @@ struct Session<'a> {
     controller: &'a Controller,
     client: Client,
     events: mpsc::Receiver<Result<WatchEvent, CallError>>,
+    /// The session's copy of the fleet's documents, which the watch keeps up to date.
     view: View,
     /// The controller's writes that the view does not have yet, by id.
     unseen: BTreeMap<String, OwnWrite>,
@@ -135,7 +136,8 @@ impl Controller {
         while !session.receive().await? {}
         info!(deployments = session.view.deployments.len(), "the controller advances rollouts");
         loop {
-            // The check is repeated, because the initial sync of a node begins only when its first peer connects.
+            // The check is repeated, because the initial sync of a node begins only when its first peer connects, which
+            // may be after the first check.
             check_sync(&session.client).await?;
             if self.signers.is_outdated() {
                 return Err(Error::SignersChanged);
@@ -190,7 +192,7 @@ impl Session<'_> {
         let new = self.view.reporting().filter(|(agent, it, _)| it.identity(trust.keys.get(*agent)) == Identity::New);
         let new = AgentKeys(new.filter_map(|(agent, _, it)| AgentKeys::reported(agent, &it.seal_key)).collect());
         let Some(file) = file else { return Ok(trust) };
-        // A strict file lists all machines that may get anything, so only a person adds to it.
+        // A *strict* file, the one of `--agent-keys`, is an allowlist of machines. So only a person adds to it.
         if file.is_strict || new.0.is_empty() {
             return Ok(trust);
         }
@@ -206,10 +208,12 @@ impl Session<'_> {
         let advanced = progress.into_iter().filter(|(_, progress)| !progress.is_outdated);
         let rollouts = advanced.map(|(name, progress)| (name, progress.rollout));
         let changed = rollouts.filter(|(name, new)| self.view.rollouts.get(name) != Some(new));
-        // A halted rollout withdraws the revision from the machines that have not received it yet. The halt is written
-        // before those assignments, so that a crash in between cannot lose the halt. Any other state is written after
-        // its assignments. That state records that a retry, such as `rollout resume`, has been sent, so in the opposite
-        // order a crash would lose the retry.
+        // When a rollout halts, the plan has assignments that withdraw the revision from the machines that have not
+        // received it yet. The halted state is written before them. Otherwise a crash in between would lose the halt,
+        // if the failed machines recover before the next plan.
+        //
+        // Any other state is written after its assignments, because it marks a requested retry, such as
+        // `rollout resume`, as done. If it came first, a crash in between would lose the retry.
         let (halted, others): (Vec<_>, Vec<_>) = changed.partition(|(_, rollout)| rollout.state.is_halted);
         let mut has_written = self.write(halted.iter().map(state_document).collect()).await?;
         for chunk in Vec::from_iter(assignments).chunks(MAX_ASSIGNMENTS) {
@@ -275,7 +279,8 @@ impl Session<'_> {
             }
         }
         let record = self.view.machines.get(agent).and_then(|machine| machine.record_document.as_ref());
-        // `terms.values` is 0 if the spec uses none of the values that are recorded for the machine.
+        // The machine's record has the values for the spec's `${machine.KEY}` variables. `terms.values` is the version
+        // of those values, or 0 if the spec uses none.
         let mut values = match record {
             Some(record) if terms.values > 0 => signers.spec(record)?,
             Some(_) | None => json!({}),

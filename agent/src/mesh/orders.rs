@@ -3,7 +3,8 @@
 //!
 //! A *command* is a document of the collection `commands`, which is executed once, or of `desired`, which stays in
 //! force. Most commands carry an *order*, which changes one workload. The others prefetch images, request logs or an
-//! inspection, or drain the machine.
+//! inspection, or drain the machine. The *assignment* with which a rollout gives this machine a revision is a document
+//! of `desired` too.
 
 use super::agent::Agent;
 use super::node::{Change, Node, OrderTime};
@@ -214,6 +215,8 @@ impl Executor {
     async fn process(&mut self, commands: Vec<(String, Command)>, time: OrderTime, node: &Node) {
         let mut batch: Vec<_> =
             commands.into_iter().filter_map(|(key, command)| self.select(key, command, time)).collect();
+        // For each workload the newest command comes first, so that the older ones are superseded and never stored. A
+        // command that must run after older ones goes into `deferred`, which is executed last.
         sequence::sort(&mut batch);
         let rolled_back = sequence::rolled_back(&batch);
         let mut batch = batch.into_iter().peekable();
@@ -223,14 +226,14 @@ impl Executor {
             // such a workload run, oldest first.
             let is_replayed = parsed.operation.order().is_some_and(|order| rolled_back.contains(&order.id));
             let needs_older = batch.peek().is_some_and(|older| parsed.depends_on(older));
-            // For each workload the batch has the newest command first, so that superseded orders are never stored. A
-            // command whose effect depends on older ones must wait for them.
+            // A command whose effect depends on older ones must wait for them too.
             if (is_replayed || needs_older) && !self.newest.supersedes(&parsed) {
                 deferred.push(parsed);
                 continue;
             }
             match self.execute(&parsed, node).await {
-                // An older command of the batch may remove the cause, such as a delete that frees memory.
+                // A command that has failed gets a second try, because an older command of the batch may remove the
+                // cause of the failure. For example, a delete frees memory.
                 Err(NotStarted(CommandProgress(CommandState::Failed, _), _)) => deferred.push(parsed),
                 started => self.track(parsed, started),
             }
@@ -280,15 +283,17 @@ impl Executor {
             }
             return None;
         }
-        // The machine measures the soak time itself, so that a late report cannot shorten it.
+        // The *soak time* is how long the workload must stay healthy before its wave passes. The machine measures it.
+        // If the controller did, a healthy report from before a crash could pass the wave.
         if let Some(order) = operation.order()
             && let Some(Assignment { deployment: Some(terms), .. }) = Assignment::of(&command)
         {
             self.soak_times.insert(order.id.to_string(), Duration::from_secs(terms.soak_s));
         }
         let parsed = Parsed { key, command, operation };
-        // A stop cannot be refused for lack of resources, so it counts as in force before it is executed. This keeps an
-        // older apply of the same batch from starting the workload.
+        // A command normally counts as in force only once it is accepted, because it may be refused for lack of
+        // resources. A stop needs no resources, so it counts at once. This keeps an older apply of the same batch from
+        // starting the workload.
         let is_stop =
             parsed.operation.order().is_some_and(|order| !order.sets_spec() && order.desired == Desired::Stopped);
         // A finished command is not executed again, but still outranks older ones.
@@ -394,6 +399,8 @@ impl Executor {
         document: &Option<SpecDocument>,
         node: &Node,
     ) -> Result<(), NotStarted> {
+        // A rollback can name the revision that it undoes. If the workload has another revision, the command completes
+        // without a change.
         if let Some(progress) = CommandProgress::of_spared(order, self.manager.status(&order.id).as_ref()) {
             return Err(progress.into());
         }
@@ -430,7 +437,7 @@ impl Executor {
     /// Updates the results of all executing commands.
     pub(super) fn update_results(&mut self) {
         // An order to start or stop has failed if it found no workload. If it has taken effect since, its failed result
-        // is removed here, and the next loop reports a new one.
+        // is removed here, and the loop below reports a new one.
         for (key, parsed) in self.unmatched.extract_if(.., |_, it| is_in_force(it, &self.manager, &self.newest)) {
             self.results.remove(&key);
             self.executing.insert(key, Executing { parsed, task: None });

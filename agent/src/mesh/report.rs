@@ -48,15 +48,17 @@ pub(super) struct Heartbeat {
     pub(super) interval: Duration,
     /// Changes when the machine starts.
     boot_id: String,
-    /// Begins with 1 when the agent starts.
+    /// The number of heartbeats since the agent started.
     seq: u64,
     pub(super) has_peers: bool,
     /// A random id of this process, by which the agent tells its own heartbeats from those of another process.
     run_id: String,
     clones: Clones,
-    /// See [`report::Heartbeat::challenge`].
+    /// A random text that the controller echoes, which proves that headquarters can reach this machine
+    /// ([`report::Heartbeat::challenge`]).
     pub(super) challenge: String,
-    /// Seconds by which the clock of the machine is behind the time of the node. Reports use the time of the node.
+    /// Seconds by which the machine's clock is behind the time of its Peat node, which detects a wrong clock. Reports
+    /// use the node's time, because headquarters decides from the time in a heartbeat whether the machine is offline.
     clock_error: i64,
     capacity: Value,
     used: Value,
@@ -190,8 +192,8 @@ impl Heartbeat {
         write_buffer.put(PLATFORMS, self.agent.id.clone(), document);
     }
 
-    /// Reports the workloads whose state has changed, and those that were deleted. Returns the digests of the present
-    /// ones.
+    /// Reports the workloads whose state has changed, and those that were deleted. Returns the digest of the report of
+    /// each existing workload.
     fn report_workloads(
         &mut self,
         statuses: &[WorkloadStatus],
@@ -236,6 +238,8 @@ impl Heartbeat {
     }
 }
 
+/// Builds the report of one workload. The reports of the UDS Remote Agent are in the same collection, so this one has
+/// their fields too, such as `package` and `flavor` (`docs/reference/uds-remote-agent.md`).
 fn workload_report(agent: &str, status: &WorkloadStatus, now: i64) -> Value {
     let end = without_output(&status.message).floor_char_boundary(MAX_MESSAGE);
     let state = state_name(status);

@@ -23,7 +23,7 @@ pub(super) struct Subject {
     pub(super) id: String,
     /// The name of the container in messages, such as `service web`.
     pub(super) title: String,
-    /// Whether an exit with code 0 counts as success.
+    /// Whether the container is a *job*, which runs to completion. An exit with code 0 then counts as success.
     pub(super) is_job: bool,
     /// Whether the agent must not start the container again after it has exited. Docker may still restart it.
     pub(super) runs_once: bool,

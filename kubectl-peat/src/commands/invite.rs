@@ -40,13 +40,16 @@ const ATTEMPTS: u32 = 10;
 
 pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> Result<(), Error> {
     let name = &args.name;
-    // If the system has no random numbers, the seed is empty. `parse` then refuses to make a secret from it.
+    // If the system has no random numbers, the seed is empty. `parse` reports that error only if it needs a secret,
+    // which it does not with `--key`.
     let request = Request::parse(&args, SecretKey::random_seed().unwrap_or_default(), Timestamp::now())?;
     let mut mesh = cluster.mesh(args.mesh.as_deref()).await?;
     if args.refresh {
         return refresh(cluster, format, mesh, name, request.hold).await;
     }
     request::check_role(&args, &mesh)?;
+    // `--hold` limits the documents that the site replicates. The site's own *partition* is the documents whose IDs
+    // begin with its name and a colon, and by default it may write only those.
     if request.omits_own_partition(&args, &mesh) {
         note(&format!("The site can write only what it holds, and --hold lacks its own partition: add '*:{name}'"));
     }
@@ -74,8 +77,8 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
         }
         None => {
             let certificate = admit(cluster, peer, earlier).await?;
-            // The text is built from `status.hub`. If the mesh has no gateways, the operator writes that field only
-            // after it has admitted the first site.
+            // The text is built from `status.hub`. With `--key` the mesh may have no gateways, and the operator then
+            // writes that field only after it has admitted the first site.
             mesh = wait(cluster, &mesh, OPERATOR_TIMEOUT, is_hub).await?;
             certificate
         }
@@ -124,12 +127,13 @@ fn invitation(
         issuers: mesh.spec.sites.clone().unwrap_or_default().issuers,
         not_after: site.invitation.as_ref().map(|invitation| seconds(&invitation.not_after)),
         grants: grants(site),
+        // With `--count`, several machines share the invitation, and each gets a name that begins with `batch`.
         batch: if args.count.is_some() { args.name.clone() } else { String::new() },
     })
 }
 
-/// The rights to put into the invitation. Only the invitation of a cluster has them. `kubectl peat join` uses them to
-/// warn of existing documents that the cluster's applications can no longer read after the cluster has joined.
+/// The rights to put into the invitation. Only the invitation of a cluster has them. That cluster may already store
+/// documents which these rights do not let it read, and `kubectl peat join` warns of those.
 fn grants(site: &SiteSpec) -> Option<Grants> {
     if site.kind == SiteType::Machine {
         return None;

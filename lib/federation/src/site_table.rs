@@ -5,10 +5,12 @@
 //!
 //! Each new notice has a higher number. A certificate gets the number of the current notice as its *serial*. To *void*
 //! the certificates of a site, the hub lists the site in the notice with a serial, and all its certificates below that
-//! serial become invalid. No time takes part in that comparison, so a wrong clock cannot lift a revocation.
+//! serial become invalid. Such an entry is a *revocation*. Nodes compare only serials, and not times, so a wrong clock
+//! cannot lift a revocation.
 //!
-//! A site can be *removed* in two ways, and both void its certificates. A *suspended* site has no PeatPeer, and can
-//! return. A *revoked* key or invitation is never admitted again.
+//! To *remove* a site is to void its certificates, and to issue no more. A removed site is either suspended or revoked.
+//! A *suspended* site has no valid PeatPeer, and can return. A *revoked* site cannot return, because its key or
+//! invitation is banned permanently.
 //!
 //! After a restore from a backup, the *lost table* is the newer table that the restored one has replaced. Sites may
 //! still have certificates and notices from the lost table (`site_table/recovery.rs`).
@@ -34,8 +36,8 @@ use revocation::Spent;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of sites, counting suspended and revoked ones whose certificates have not expired. A notice that
-/// voids them all must fit into [`MAX_ANSWER_BYTES`](crate::MAX_ANSWER_BYTES), because sites that are already installed
-/// refuse a larger answer.
+/// voids them all must fit into [`MAX_ANSWER_BYTES`](crate::MAX_ANSWER_BYTES), which cannot simply be raised, because
+/// the nodes at existing sites refuse a larger answer.
 pub const MAX_SITES: usize = 5500;
 
 /// Seconds by which the clocks of two operators may differ.
@@ -169,7 +171,8 @@ impl SiteTerms {
     }
 }
 
-/// The record of a site. It outlasts the site's removal, so that its invitation stays used.
+/// The record of a site. The table keeps it after the site's removal, so that no other key can use the site's
+/// invitation.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Site {
     /// The terms on which it is admitted.
@@ -190,9 +193,9 @@ pub struct Site {
     /// When the last of its certificates expires.
     #[prost(uint64, tag = "6")]
     pub not_after: u64,
-    /// The table knows all revocations of this name up to this serial. Together with `known_voids`, this tells the
-    /// table whether a revocation in a notice is its own, or comes from a lost table. In the second case it sets
-    /// `needs_confirmation`. The serial is 0 if an earlier release wrote the record.
+    /// The serial up to which the table knows every revocation of this site's name. A notice may contain a revocation
+    /// that is above this serial and not in `known_voids`. That revocation comes from a lost table, so the table sets
+    /// `needs_confirmation`. The field is 0 if an earlier release wrote the record.
     #[prost(uint64, tag = "7")]
     known_until: u64,
     /// The serials of the revocations above `known_until` that this table knows. Any other comes from a lost table.
@@ -333,13 +336,15 @@ impl SiteTable {
     ) -> BTreeMap<String, SiteError> {
         let serial = self.next_number(issuer);
         let now = issuer.now;
+        // Records from an earlier release have no `known_until`. This sets it to the number of the current notice.
         self.fill_known_until();
 
         // Removals come before admissions. A site that gets a new key or loses a right goes through both, so its old
         // certificates become void and it gets a new one.
         let removed = self.remove_sites_without_access(wanted, now);
-        // The notice has a size limit, so revocations of expired certificates are compacted: first to make space for
-        // the new revocations, and afterwards to leave space for one more.
+        // The notice has a size limit, so the table compacts revocations of expired certificates. The first call makes
+        // space for the new revocations. The second leaves one entry free, because `void` treats a full notice as a
+        // special case.
         self.compact_voids_beyond(MAX_SITES.saturating_sub(removed.len()), now);
         for name in &removed {
             self.void(name, serial, issuer);
@@ -450,9 +455,10 @@ impl SiteTable {
 
     /// Voids the certificates of `name` below `serial`.
     fn void(&mut self, name: &str, serial: u64, issuer: Issuer<'_>) {
-        // A lost table may have issued a certificate just now, so the revocation lasts for the whole lifetime of a
-        // certificate. If the notice is full, the revocation lasts only until the known certificates expire, so that it
-        // can be compacted sooner.
+        // `until` is the time after which the revocation may be compacted, because the voided certificates have
+        // expired. A lost table may have issued a certificate just now, so that is normally a whole lifetime from now.
+        // If the notice is full, it is the expiry of the certificates that this table knows, which frees the entry
+        // sooner.
         let mut until = if self.voided.len() < MAX_SITES { issuer.now + issuer.lifetime } else { 0 };
         if let Some(site) = self.sites.get_mut(name) {
             site.record_void(serial);
@@ -525,8 +531,9 @@ impl SiteTable {
         }
         let mut site = Site { terms: terms.clone(), key, not_after: earlier.not_after, ..Site::default() };
         if is_returning {
-            // The site keeps its history, because its removal may be an accident: if a backup tool restores the
-            // PeatMesh before the PeatPeers, every site is removed for a moment.
+            // The new record keeps the site's known revocations and the other fields below, because its removal may be
+            // an accident: if a backup tool restores the PeatMesh before the PeatPeers, every site is removed for a
+            // moment.
             site.known_until = earlier.known_until;
             site.known_voids = earlier.known_voids;
             site.needs_confirmation = earlier.needs_confirmation && earlier.terms.renewal == terms.renewal;
@@ -618,8 +625,9 @@ impl SiteTable {
                 }
             }
             Err(error @ SiteError::Invalid) => Answer::refused(error),
-            // A restored table refuses a site that joined after the backup. The refusal includes the notice, so that
-            // such a site finds the gateways and can present its certificate there.
+            // A restored table refuses a site that joined after the backup. The refusal includes the notice, because
+            // the restore may have changed the gateways. The site can then connect to a present gateway, and show its
+            // certificate, from which the table recovers it.
             Err(error) => Answer { notice: self.notice.clone(), ..Answer::refused(error) },
         }
     }
@@ -679,7 +687,7 @@ impl SiteTable {
             return Err(SiteError::Used(name));
         }
         let may_record_key = match lineage.since(&site.key) {
-            // The record has no key yet.
+            // A recorded key is in `lineage`, as checked above. So the record has no key yet.
             None => true,
             // Only a cluster rotates its key, and it never returns to an earlier one.
             Some(later) => is_cluster && later.keys().contains(&key),
@@ -694,9 +702,11 @@ impl SiteTable {
     /// Replaces a certificate that the hub issued while its clock was ahead.
     ///
     /// A site uses the issue time of its certificate as a lower bound for the current time. If the issue time is far in
-    /// the future, the certificates of all other nodes look expired to the site, until it gets a certificate with a
-    /// higher serial. It is also possible that the hub's clock is behind now, so the new certificate expires no earlier
-    /// than the old one.
+    /// the future, the certificates of all other nodes look expired to the site. Only a certificate with a higher
+    /// serial replaces that one.
+    ///
+    /// The hub cannot tell whether its clock was ahead then, or is behind now. So `outdate_certificate` saves the old
+    /// issue time in `latest_issued`, and the new certificate expires no earlier than the old one.
     fn replace_certificate_from_the_future(&mut self, name: &str, issuer: Issuer<'_>) {
         if let Some(site) = self.sites.get_mut(name)
             && site.issued > issuer.now + CLOCK_SKEW

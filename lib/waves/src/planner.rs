@@ -1,4 +1,8 @@
 //! Decides which members get a release next, when a wave has passed, and when failures halt the waves.
+//!
+//! A *release* is one version of the software that rolls out. The *members* are the machines or clusters that are to
+//! get it. They get it in *waves*, one group after another. The *quota* of a wave is the number of members that it
+//! takes.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,9 +13,8 @@ pub(crate) mod tests;
 /// may be what takes them offline.
 const MAX_REPLACEMENTS: usize = 2;
 
-/// A wave tolerates one *straggler* for every so many members that have passed. In the last wave, a straggler is a
-/// member that has not finished. Any other wave may end short of its *quota*, the number of members that it takes, by
-/// one member for each tolerated straggler.
+/// For every 10 members that have passed, a wave may end without waiting for one other member, a *straggler*. The last
+/// wave may pass while its stragglers are still unfinished. Any other wave may stay below its quota by that number.
 const PASSED_PER_STRAGGLER: usize = 10;
 
 /// How a wave chooses its members.
@@ -90,7 +93,7 @@ pub(crate) struct Plan {
     pub(crate) send: Vec<Admission>,
     /// The members to take the release back from, because the rollout has halted or paused before they reported on it.
     pub(crate) recall: Vec<usize>,
-    /// Whether the open wave has no member that is online and may pass.
+    /// Whether the open wave is stuck, because each of its members has failed or is offline, or it has none.
     pub(crate) lacks_members: bool,
 }
 
@@ -124,7 +127,8 @@ pub(crate) fn plan(policy: &Policy<'_>, state: State, members: &[Member]) -> Pla
     // After the last wave, a halt has nobody left to protect.
     let halts = !state.is_complete && (state.is_halted || has_too_many_failures(policy, members));
     if halts || policy.is_paused {
-        // An offline member would otherwise switch when it returns, however long the rollout has stood still.
+        // The release is taken back from the members that have not reported yet. Otherwise an offline member would
+        // install it when it returns, however long the rollout has stood still.
         plan.recall = having(members, Some(Outcome::Sent));
     }
     if halts {
@@ -220,8 +224,8 @@ impl OpenWave {
         }
         let Some(quota) = self.quota else { return admissions };
 
-        // A wave that has nearly reached its quota takes no more members. In a large fleet some members always leave,
-        // and a wave that replaced each of them would never end.
+        // A wave that has nearly reached its quota takes no more members. Members keep leaving a large fleet, and a
+        // wave that replaced each of them would never end.
         let passed = members.iter().filter(|it| self.has(it) && it.outcome() == Some(Outcome::Passed)).count();
         let is_nearly_done = passed >= PASSED_PER_STRAGGLER && passed + passed / PASSED_PER_STRAGGLER >= quota;
         if is_nearly_done && !self.is_last && !self.needs_replacement(quota, members) {

@@ -41,7 +41,7 @@ const MAX_PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(15 * 60);
 /// Pauses on a metered link may be this many times longer.
 const METERED_FACTOR: u32 = 8;
 
-/// The maximum length, in characters, at which the reason for a refusal is logged and reported.
+/// The reason for a refusal is cut to this many characters before it is logged and reported.
 const MAX_REASON: usize = 500;
 
 pub(super) struct Uplink<'a> {
@@ -113,9 +113,9 @@ impl<'a> Uplink<'a> {
                 self.must_request = earlier.is_some();
             }
             if self.setup.node.has_time_server() {
-                // The hub's answers carry its signed time, which protects a site whose clock is ahead. A time server is
-                // more reliable: if the clock of the hub's operator is behind, the signed time would make this node
-                // accept expired certificates.
+                // A node whose clock is ahead would take valid certificates for expired, so it normally checks them
+                // against the time in the hub's last answer. A node with a time server discards that time, because the
+                // hub's clock may be behind, and would then make the node accept expired certificates.
                 sites.hub_time.forget();
             }
             // The list of peers serves only to dial or leave gateways. A node of a hub does neither and may have
@@ -238,8 +238,8 @@ impl<'a> Uplink<'a> {
     fn is_renewal_due(&self, certificate: &Certificate) -> bool {
         let period = Duration::from_secs(certificate.renewal_period());
         let age = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().abs_diff(certificate.issued);
-        // With a wrong wall clock, every certificate looks old. So the site also waits for half a period after
-        // `self.renewed`, which is a time of the monotonic clock.
+        // With a wrong wall clock, even a new certificate looks old, and the site would renew it again and again. So
+        // half a period must also have passed since the last renewal, measured on the monotonic clock.
         age >= period.as_secs() && self.renewed.is_none_or(|renewed| renewed.elapsed() >= period / 2)
     }
 
@@ -325,8 +325,8 @@ impl<'a> Uplink<'a> {
 
     /// The gateways in the order in which this node tries them.
     ///
-    /// The one that was connected last comes first. Before any connection the endpoint id chooses the first, so that
-    /// the sites spread over the gateways.
+    /// The gateway that was connected last comes first. If none has been connected yet, a byte of this node's endpoint
+    /// id selects the first gateway, so that the sites spread over the gateways.
     fn order<'g>(&self, gateways: &'g [Gateway]) -> Vec<(PeerId, &'g Gateway)> {
         let ids = gateways.iter().filter_map(|gateway| Some((PeerId(gateway.id[..].try_into().ok()?), gateway)));
         let mut order: Vec<_> = ids.collect();
@@ -371,9 +371,10 @@ impl<'a> Uplink<'a> {
         self.apply(trust, answer).await;
     }
 
-    /// Requests a certificate through the sites that a user has named as peers. Such a site passes the request on if
-    /// the machine shows an earlier certificate of the hub (its *passport*). A detour needs more: a certificate with
-    /// the right to use that site's link. So the new certificate may give this machine a detour.
+    /// Requests a certificate through the sites that a user has named as peers, in order to get a detour. A site offers
+    /// a detour only to a machine whose certificate has the right to use that site's link, and a new certificate may
+    /// add that right. To pass the request on to the hub, the site needs only the machine's *passport*, which contains
+    /// an earlier certificate from the hub.
     async fn ask_through_peers(&mut self, trust: &TrustState, peers: &[PeerDetail]) {
         let named: Vec<&PeerView> = peers.iter().map(|peer| &peer.view).filter(|view| is_named_by_user(view)).collect();
         let (count, not_before) = self.indirect_requests;
@@ -386,7 +387,7 @@ impl<'a> Uplink<'a> {
         let nonce = rand::random();
         let answer = self.setup.transport.ask_through(&sites, &request.with_nonce(nonce), &passport).await;
         let answer = self.learn(answer, nonce);
-        // The pause starts at 5 seconds and triples with each request, because each one costs the other site a
+        // The pause starts at 5 seconds and triples with each request, because each request costs the other site a
         // handshake on its link.
         let longest = MAX_PAUSE_AFTER_REFUSAL * if self.setup.is_metered { METERED_FACTOR } else { 1 };
         self.indirect_requests =

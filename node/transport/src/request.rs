@@ -3,9 +3,10 @@
 //! The site does not authenticate the node at a gateway's address, because the hub signs the certificate in the answer.
 //! So the request also succeeds if the gateway has lost its key and has a new identity.
 //!
-//! A machine that reaches its hub only [through another site](super::forward) sends its request to that site, which
-//! passes it on to the hub. The site forwards a connection only for a machine with a valid certificate. So without this
-//! separate path, the machine could never replace a certificate that the hub has withdrawn.
+//! Some machines reach their hub only [through another site](super::forward), which forwards their datagrams. That site
+//! does so only for a machine with a valid certificate, so a machine whose certificate the hub has withdrawn could
+//! never get a new one. Such a machine therefore sends its request to the other site itself. That site *passes the
+//! request on*: it asks the hub, and returns the answer.
 
 use super::close;
 use super::connection::Connection;
@@ -38,6 +39,9 @@ const PASSING_PAUSE: Duration = Duration::from_secs(5);
 
 impl Shared {
     /// Answers a certificate request, which a site sends on a new QUIC connection in place of the mesh handshake.
+    ///
+    /// A gateway gets the answer from its operator. A node of another site passes the request on to the hub, if the
+    /// sender's `passport` contains a certificate that the hub has issued.
     pub(super) async fn answer_request(
         &self,
         connection: &Connection,
@@ -54,7 +58,8 @@ impl Shared {
             connection.closed().await;
             return Ok(());
         };
-        // The hub's answer may take longer than the timeout of a handshake, so a task of its own waits for it.
+        // The caller cancels this function at the timeout of a handshake. The hub's answer may take longer, so a
+        // separate task waits for it.
         let connection = connection.clone();
         let answer = async move {
             if let Ok(answer) = answered.await

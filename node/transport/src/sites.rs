@@ -23,8 +23,8 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-/// The maximum number of certificate requests in a queue. A request that waits for the operator also counts against the
-/// limit of concurrent handshakes.
+/// The maximum number of certificate requests in a queue. `MAX_HANDSHAKES` in `accept.rs` limits the requests too,
+/// because one that waits for the operator counts as a handshake in progress.
 const WAITING_REQUESTS: usize = 16;
 
 /// How long a gateway waits for its operator.
@@ -244,8 +244,9 @@ impl Sites {
             Some(site) if !site.is_cluster => return Err(refusal(&TrustError::WrongKey(site.name.clone()))),
             Some(_) | None => {
                 let grace = if site.is_none() && self.is_gateway(peer) { GATEWAY_GRACE } else { Duration::ZERO };
-                // The issue time of this site's own certificate has certainly passed. With that as a lower bound, a
-                // clock that was never set does not accept old certificates.
+                // The real time cannot be earlier than the issue time of this site's own certificate. The check uses
+                // the later of that time and `now`, so that a node whose clock was never set does not accept old
+                // certificates.
                 let earliest = Duration::from_secs(trust.earliest(now.as_secs()));
                 verify_signed_by(&keys, leaf, peer, earliest, grace).map_err(|error| refusal(&error))?
             }
@@ -257,13 +258,13 @@ impl Sites {
             self.evidence.add_passport(&site.name, passport);
         }
         let origin = match &site {
-            // Two members belong to the same site, and so do a member and a pod of its host.
+            // A member belongs to the same site as the pods of its host, and as the other members of that host.
             _ if is_host_or_member(site.as_ref()) && is_host_or_member(trust.site().as_ref()) => Origin::OwnSite,
             Some(site) => {
                 Origin::Other { place: Place::Site(site.name.as_str().into()), rights: rights_of(site).into() }
             }
-            // The hub has no site certificate to take rights from. It may always write orders, which are the requests
-            // to workload agents.
+            // The rights of a site come from its certificate. The hub has no certificate, so its rights are fixed. They
+            // include writing *orders*, which are the requests to workload agents.
             None => Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() },
         };
         let hub = trust.hub.lineage.first.clone();
@@ -271,7 +272,8 @@ impl Sites {
     }
 }
 
-/// Whether a peer with the certificate `site` belongs to this node's own cluster. Only the hub has no such certificate.
+/// Whether a peer with the certificate `site` belongs to this node's own cluster. A peer without a certificate belongs
+/// to the cluster that acts as the hub in the role `trust`.
 fn is_own_cluster(site: Option<&Certificate>, trust: &TrustState) -> bool {
     match site {
         None => trust.is_hub(),
@@ -285,7 +287,8 @@ fn is_host_or_member(site: Option<&Certificate>) -> bool {
     site.is_none_or(|site| site.is_member)
 }
 
-/// The encoded answer of the gateway `local` to a request.
+/// Passes a site's certificate request to the operator, and returns the encoded answer. The answer is a temporary
+/// refusal if this node, `local`, is not a gateway of the requested hub, or if the operator does not answer.
 pub(super) async fn answer(sites: Option<&Sites>, local: &PeerId, request: Vec<u8>) -> Vec<u8> {
     let state = sites.and_then(Sites::current);
     let Some((sites, own)) = sites.zip(state.as_ref().and_then(|state| state.trust.role_of_gateway(&local.0))) else {

@@ -2,8 +2,9 @@
 //!
 //! A *hub* is a mesh that admits other clusters and machines, which are its *sites*. A *gateway* is a store of the hub
 //! that sites can dial through a Service. The *site table* is the hub's list of its sites, and is stored in the Secret
-//! of the mesh's CA. The *terms* of a site are its rights, and the public key that admits it: that of its invitation,
-//! or the site's own.
+//! of the mesh's CA. The *terms* of a site are its rights, and the public key by which the hub recognises it. That is
+//! either the site's own key, or the key of an *invitation*: a key pair that the hub's administrator creates for the
+//! site.
 //!
 //! A site joins its hub in four steps:
 //!
@@ -72,15 +73,15 @@ pub enum FederationError {
     Status(#[from] kube::Error),
 }
 
-/// The inputs with which the controller detects a stale connection in the status of a PeatPeer. Each gateway reports
-/// the connections of its sites to the operator. A connection counts as ended if its gateway has stopped, or no longer
-/// reports it.
+/// The inputs with which the controller detects that a PeatPeer shows a connection which has ended. Each gateway
+/// reports the connections of its sites to the operator. A connection counts as ended if its gateway has stopped, or if
+/// no report has refreshed it for too long.
 #[derive(Default)]
 struct RunningGateways {
-    /// The names of the stores that have joined.
+    /// The pod names of the stores whose nodes are registered with the operator.
     stores: Vec<String>,
-    /// The number of sites. With more sites, the status of each is refreshed less often, so it takes longer until a
-    /// connection counts as stale.
+    /// The number of sites. The operator limits the rate at which it refreshes their statuses. With more sites, each
+    /// status is refreshed less often, so the controller waits longer before it treats a connection as ended.
     sites: usize,
 }
 
@@ -156,8 +157,9 @@ impl FederationController {
         Ok(Action::RequeueAfter(PENDING_INTERVAL))
     }
 
-    /// A PeatMesh that is restored before its Secret gets a new CA, which its sites do not trust. Once the Secret is
-    /// restored too, this replaces the new CA by the old one, and returns true.
+    /// Returns the mesh to its old CA after a restore from a backup. If the PeatMesh is restored first, the operator
+    /// creates a new CA for it, which the sites do not trust. Once the old Secret is restored too, this function
+    /// replaces the new CA with the old one, and returns true.
     async fn return_to_restored_authority(
         &self,
         object: &PeatMesh,
@@ -260,8 +262,9 @@ impl FederationController {
     }
 
     /// Creates the missing PeatPeer of a site. The site is a machine that has joined with an invitation for several
-    /// machines, or its PeatPeer was lost in a restore. If the creation keeps failing, the site is suspended, because
-    /// an administrator can neither see nor suspend a site that has no PeatPeer.
+    /// machines, or its PeatPeer was lost in a restore. This function only logs a failure. If the PeatPeer stays
+    /// missing for five minutes, the site table suspends the site, because administrators could neither see it nor end
+    /// its access.
     async fn create_peer(&self, peer: &PeatPeer, mesh: &NamespacedName) {
         let api = Api::<PeatPeer>::namespaced(self.context.client.clone(), &mesh.namespace);
         let site = peer.name_any();
@@ -304,7 +307,8 @@ impl FederationController {
         Ok(())
     }
 
-    /// Writes the conditions `HubConnected` and `HubStoresWrites` when no pod reports them.
+    /// Writes the conditions `HubConnected` and `HubStoresWrites` for a mesh that is a site, if it has no pod that
+    /// could report them.
     async fn write_hub_connection(
         &self,
         object: &PeatMesh,

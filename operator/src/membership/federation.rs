@@ -43,8 +43,9 @@ async fn update<T>(
 
 /// Answers the certificate requests that a gateway has forwarded, with one write of the Secret for all of them.
 ///
-/// The operator stores the keys of the requesting sites before it sends any answer. If two replicas see the same
-/// invitation with different keys, the API server accepts only one write, so only one key gets a certificate.
+/// The operator stores the keys of the requesting sites before it sends any answer. Two sites may present the same
+/// invitation to two replicas of the operator at once. The API server accepts only one of the two writes, so only one
+/// site gets a certificate.
 pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, asked: &wire::SiteRequest) -> wire::SiteAnswer {
     let encoded = std::iter::once(&asked.request).chain(&asked.more);
     // The gateway matches answers to requests by position. So a malformed request becomes an empty one, which is
@@ -137,8 +138,9 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
         not_at_hub::condition(writes.as_ref()),
     ];
     let conditions = conditions::merge(&old.conditions, new, None, &now);
-    // The status may only look unchanged because the cache is behind. So the operator skips the write only for a report
-    // with `not_at_hub`: the node repeats such reports, and a later one repairs the status.
+    // `old` comes from a cache that may be behind, so skipping a write that looks unnecessary can leave a wrong status.
+    // The operator takes that risk only for a report with `not_at_hub`, because the node repeats such reports, and a
+    // later one repairs the status.
     if link.not_at_hub.is_some() && writes == old.not_at_hub && link_conditions(object).eq(&conditions) {
         return;
     }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Assignment {
-    /// See [`Order::generation`].
+    /// Ranks the assignment among the orders for its workload: a higher one is newer ([`Order::generation`]).
     pub generation: u64,
     /// The name of the revision.
     #[serde(alias = "revisionId", skip_serializing_if = "String::is_empty")]
@@ -43,10 +43,9 @@ pub struct DeploymentTerms {
     #[serde(skip_serializing_if = "is_zero")]
     pub change: u64,
     /// The deployment's targets, without the names of other machines. A target with several labels has only its first
-    /// label here, because agents of earlier releases (up to `753cf511`) cannot match more, and would remove the
-    /// workload.
+    /// label here, because agents of earlier releases cannot match more, and would remove the workload.
     pub selector: Vec<String>,
-    /// The same targets with all their labels. Empty if `selector` has those.
+    /// The same targets with all their labels. Empty if they equal `selector`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub full_selector: Vec<String>,
     /// Whether the workload has other deployments too.
@@ -54,7 +53,7 @@ pub struct DeploymentTerms {
     pub has_siblings: bool,
     /// The id of the revision, or 0.
     pub revision: u64,
-    /// The wave in which the machine got it.
+    /// The wave in which the machine got the revision.
     pub wave: usize,
     /// The soak time in seconds.
     pub soak_s: u64,
@@ -67,7 +66,8 @@ pub struct DeploymentTerms {
     /// for the `${machine.KEY}` variables of the spec. It is 0 if there are none.
     #[serde(skip_serializing_if = "is_zero")]
     pub values: u64,
-    /// See [`Order::is_undo`].
+    /// Whether `rollout undo` has chosen the revision. The machine then waits neither for disk space nor for a
+    /// maintenance window ([`Order::is_undo`]).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_undo: bool,
 }
@@ -84,7 +84,8 @@ impl DeploymentTerms {
     }
 
     /// The latest generation that its deployment is known to have had. `change` is 0 in the assignments of earlier
-    /// releases. The other three fields are generations of the deployment too, so they give a lower bound.
+    /// releases. `revision`, `removals` and `created` are each the generation of some change too, so they give a lower
+    /// bound.
     pub fn newest_change(&self) -> u64 {
         self.change.max(self.revision).max(self.removals).max(self.created)
     }
@@ -121,13 +122,15 @@ pub fn follow(
     machine: Reader<'_>,
     parse: impl FnOnce() -> Result<Operation, CommandProgress>,
 ) -> Result<Operation, CommandProgress> {
-    // Commands, and documents of `desired` that other programs write, have no selector to check.
+    // Only an assignment from the controller has a selector to check. A document of `commands` has none, and neither
+    // has a document of `desired` that another program has written.
     let Some(Assignment { generation, deleted, deployment: Some(terms), .. }) = Assignment::of(command) else {
         return parse();
     };
     let Some(id) = command.workload_id() else { return parse() };
-    // With its new labels, another deployment may select the machine, and a removal in between would interrupt the
-    // workload. `has_siblings` may be outdated if the labels are newer than the assignment.
+    // If the machine's labels have changed, another deployment of the workload may select it now. Removing the workload
+    // before that deployment's assignment arrives would interrupt it. `has_siblings` shows whether another deployment
+    // exists, but may be outdated if the labels are newer than the assignment.
     let has_newer_labels = !deleted && machine.record_generation > generation;
     let may_be_moving = terms.has_siblings || has_newer_labels;
     let operation = match (terms.selects(machine.name, machine.labels), deleted) {

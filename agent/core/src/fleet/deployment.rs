@@ -60,17 +60,18 @@ pub struct Deployment {
     /// The generation of the change that started the latest *attempt* to roll out the desired revision. A new attempt
     /// ends a halt.
     pub attempt: u64,
-    /// Whether `rollout undo` has chosen the desired revision. The revision then goes to all machines at once.
+    /// Whether `rollout undo` has chosen the desired revision. An undo is urgent, so the revision then goes to all
+    /// machines at once.
     pub is_undo: bool,
     /// Whether the rollout waits.
     pub is_paused: bool,
     /// Whether all machines remove the workload.
     pub deleted: bool,
-    /// The generations of the latest changes that led to this one. If a recent generation is missing here, a concurrent
-    /// change at another node has overwritten it.
+    /// The generations of the latest changes that led to this one. If a recent change is not listed here, it was made
+    /// concurrently at another node, and this deployment has overwritten it.
     pub ancestors: Vec<u64>,
     /// The public keys of the signers that the author of the last change trusts. Only a controller with one of these
-    /// keys advances the rollout.
+    /// keys advances the rollout, because the author's machines would refuse the signature of any other.
     pub signers: Vec<String>,
 }
 
@@ -103,9 +104,9 @@ pub struct Revision {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Wave {
-    /// A number or a share of them.
+    /// A number of machines, or a percentage of all members.
     Sized(Size),
-    /// Those that a name or a label selects.
+    /// The machines that a name or a label selects.
     Target(String),
 }
 
@@ -113,11 +114,13 @@ pub enum Wave {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rollout {
-    /// The [`Deployment::generation`] that it follows.
+    /// The [`Deployment::generation`] from which the controller last planned. A deployment with a lower one is
+    /// outdated.
     pub generation: u64,
-    /// See [`Deployment::created`].
+    /// A copy of [`Deployment::created`]. It tells this rollout from that of a deleted deployment with the same name.
     pub created: u64,
-    /// See [`Deployment::attempt`].
+    /// The last [`Deployment::attempt`] that the controller has acted on. Another value in the deployment requests a
+    /// retry.
     pub attempt: u64,
     /// The id of the revision that it rolls out.
     pub revision: u64,
@@ -125,8 +128,8 @@ pub struct Rollout {
     pub state: State,
     /// Why it has halted.
     pub reason: String,
-    /// The ids of the last two revisions that have completed a rollout. A machine that no wave has taken yet normally
-    /// gets the newer of the two.
+    /// The ids of the last two revisions that have completed a rollout. A machine that no wave has taken yet gets the
+    /// newer of the two, unless an unfinished rollout has left it on another revision.
     pub completed: Vec<u64>,
 }
 

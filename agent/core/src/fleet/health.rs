@@ -17,7 +17,7 @@ const RETRY_TIME: Duration = Duration::from_secs(600);
 pub enum Health {
     /// The workload is in the state that the order asks for.
     Healthy,
-    /// The workload has been healthy without a break for the soak time of its assignment.
+    /// The workload has been healthy without a break for the *soak time*, which its deployment sets.
     Soaked,
     /// The agent has given up, its attempts have failed for too long, or the workload has crashed after it was healthy.
     Failed,
@@ -33,9 +33,9 @@ pub struct Monitor {
     generation: Option<u64>,
     healthy: Option<HealthyRun>,
     failing_since: Option<Duration>,
-    /// Whether it has been healthy at any time since its latest order.
+    /// Whether the workload has been healthy at any time since its latest order.
     was_healthy: bool,
-    /// Whether it has crashed after that, and has not been healthy again.
+    /// Whether the workload has crashed after it was healthy, and has not recovered.
     has_crashed: bool,
 }
 
@@ -43,7 +43,8 @@ pub struct Monitor {
 #[derive(Debug, Clone, Copy)]
 struct HealthyRun {
     since: Duration,
-    /// The `updated_at` of its status, which changes with each start. It reveals a restart between two observations.
+    /// The `updated_at` of the workload's status, which changes with each start. It reveals a restart between two
+    /// observations.
     started_at: i64,
 }
 

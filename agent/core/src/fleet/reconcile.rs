@@ -2,7 +2,8 @@
 //!
 //! `peat_waves` has the rules for waves, halts, retries and the history. This module converts the machines into the
 //! input of those rules, and the result into assignments. The *terms* of an assignment are the settings that it copies
-//! from its deployment, such as the revision and the selector.
+//! from its deployment, such as the revision and the selector. The *members* of a deployment are the machines that it
+//! selects.
 
 mod assign;
 mod candidate;
@@ -89,14 +90,14 @@ impl Row {
 }
 
 /// Plans all deployments. The plan changes nothing for a deployment if this node lacks its documents, or has an older
-/// version of the deployment than the stored rollout has followed.
+/// version of the deployment than the one from which the stored rollout was planned.
 pub fn reconcile(view: &View, trust: &Trust, now: Time) -> Plan {
     let mut plan = Plan::default();
     for (name, deployment) in &view.deployments {
         let mut rollout = view.rollout(name, deployment);
         let planner = Planner { view, trust, name, deployment, now };
-        // The stored rollout has followed a later change than this node has, as after a restore. A plan from the older
-        // deployment would take machines back to an earlier revision.
+        // The stored rollout was planned from a later change of the deployment, which this node lacks, as after a
+        // restore. A plan from the older deployment would take machines back to an earlier revision.
         if deployment.generation < rollout.generation {
             let rows = planner.rows_when_outdated();
             plan.progress.insert(name.clone(), Progress { rollout, is_outdated: true, rows, ..Progress::default() });
@@ -128,18 +129,20 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    /// Takes the next step towards `target`. `rows` has the machines that the selector has dropped, but that keep the
-    /// workload because nobody has allowed its removal.
+    /// Advances the rollout of the revision `target`, and adds its new assignments to `plan`. The caller passes `rows`
+    /// for the machines that are no longer selected, but keep the workload because nobody has allowed its removal.
     fn advance(&self, mut stored: Rollout, target: &Revision, mut rows: Vec<Row>, plan: &mut Plan) -> Progress {
         let mut rollout = stored.load();
-        // Only `undo` is a rollback. An earlier revision that a person deploys again goes through the waves.
+        // A rollback skips the waves. Only `undo` counts as one: an earlier revision that a person deploys again goes
+        // through the waves, unless it is the last one that has completed a rollout.
         rollout.set_release(target.id, self.deployment.is_undo);
         let is_retry = rollout.set_attempt(self.deployment.attempt);
 
         let mut candidates = Vec::new();
         for candidate in self.candidates(target, is_retry) {
-            // A selected machine is *excluded* if it must get nothing, for example because it follows another
-            // deployment. If it already has the revision, it keeps its place in its wave, and its failure counts.
+            // A selected machine is *excluded* if it must get nothing, for example because a newer deployment of the
+            // workload selects it too. If it already has the revision, it stays in its wave, so that a failure on that
+            // machine still counts towards a halt.
             if candidate.exclusion.is_none() || candidate.wave.is_some() {
                 candidates.push(candidate);
             } else {
@@ -147,7 +150,7 @@ impl<'a> Planner<'a> {
             }
         }
         // Waves take machines in this order. An unfinished rollout may have left some machines on a revision that never
-        // passed all waves. They come first, because they keep that revision until a wave takes them.
+        // passed all waves. They keep that unproven revision until a wave takes them, so they come first.
         candidates.sort_by_key(|candidate| !candidate.is_left_behind(&rollout.history));
         let members: Vec<_> = candidates.iter().map(|candidate| self.member(candidate)).collect();
         let sizes: Vec<_> = self.deployment.waves.iter().map(size).collect();

@@ -10,6 +10,13 @@
 //!
 //! A workload has two last-writer-wins *registers*, each with a generation: its spec, and its desired state. "Which
 //! order wins" in `docs/reference/orders.md` has the same rules for users.
+//!
+//! Orders are named after what they do. An *apply* sets the spec, and a *rollback* applies the previous one. A *start*,
+//! a *stop* and a *delete* set the desired state. A *restart* and a *pull* are done only once. A pull fetches the
+//! images again.
+//!
+//! A workload is *unmanaged* if no deployment has installed it. A deployment is *taking over* such a workload until its
+//! revision has replaced the unmanaged one.
 
 use super::{Action, Current, Decision, Order, Outcome, Refusal};
 use crate::record::{CommandRecord, CommandState, Desired, Intent, Origin, Record, Refresh, Time};
@@ -94,7 +101,8 @@ fn is_stale(order: &Order, generation: u64, current: &Current) -> bool {
         return false;
     }
     let stored = if order.sets_spec() {
-        // A newer start or stop has not written the spec, so it does not outrank an order that does.
+        // An apply, a rollback and a delete compete only with each other for the spec. A newer start or stop does not
+        // make them stale.
         current.record.as_ref().map(Record::spec_generation).max(current.tombstone)
     } else {
         latest_generation(current)
@@ -110,8 +118,9 @@ fn is_stale(order: &Order, generation: u64, current: &Current) -> bool {
 /// Whether an order loses to the stored one with the same generation. A delete wins such a tie. Between other orders,
 /// the one that arrives later wins.
 fn loses_tie(order: &Order, current: &Current) -> bool {
-    // One assignment deletes the workload when the machine leaves its group, and applies it again when the machine
-    // returns. Both orders have the generation of that assignment.
+    // The same assignment deletes the workload when the machine's labels stop matching its selector, and applies it
+    // again when they match again. Both orders have the generation of that assignment, so the delete must not win the
+    // tie.
     if order.follows_deployment {
         return false;
     }
@@ -122,8 +131,8 @@ fn loses_tie(order: &Order, current: &Current) -> bool {
 enum Removal {
     NothingToRemove,
     NotInstalledByDeployment,
-    /// The deployment has not yet succeeded in replacing a locally installed workload. That workload stays, and returns
-    /// to this desired state.
+    /// The deployment is still taking over an unmanaged workload. That workload stays, and returns to this desired
+    /// state.
     ReturnToUnmanaged(Desired),
     Delete,
 }
@@ -306,13 +315,14 @@ impl Change<'_> {
     /// The desired state that is in force after the order.
     fn state(&self) -> State {
         let ordered = State { generation: self.generation, desired: self.order.desired };
-        // A newer start or stop does not bring back a deleted workload, so it cannot override a delete either.
+        // A delete wins even over a newer start or stop. If the delete had arrived first, that order would not have
+        // brought the workload back.
         if ordered.desired == Desired::Deleted {
             return ordered;
         }
         let kept = self.kept_state();
-        // Orders can arrive out of order. `newer_state` is a newer start or stop that arrived first, and may have found
-        // no workload. It takes effect now.
+        // Orders can arrive out of order. If a newer start or stop arrived before this order, the caller passes it in
+        // `newer_state`. It may have found no workload then, so it takes effect now.
         let unmatched = self.order.newer_state.map(|(generation, desired)| State { generation, desired });
         match (kept, unmatched) {
             (Some(kept), Some(unmatched)) if kept.generation > unmatched.generation => kept,
@@ -356,7 +366,8 @@ impl Change<'_> {
             return Ok(Difference::Changed);
         }
         if stored.intent.generation == new.intent.generation {
-            // A late apply of the same revision moves only the generation of the spec.
+            // If an apply of the stored revision arrives after a newer start or stop, it changes only the generation of
+            // the spec.
             let is_duplicate = stored.spec_generation() == self.spec_generation();
             return Ok(if is_duplicate { Difference::Duplicate } else { Difference::OnlyGeneration });
         }
@@ -378,7 +389,8 @@ impl Change<'_> {
             record.pull_failure = None;
             record.refresh = Some(Refresh::Pull);
         } else if is_renamed {
-            // The spec is the same, but its tags may name other images by now. A pending pull covers that too.
+            // The spec is the same, but its tags may name other images by now. So the agent compares the instance with
+            // the local images. `max` keeps a pending pull, which includes that comparison.
             record.refresh = record.refresh.max(Some(Refresh::Local));
         }
         // A refresh compares container images, which a virtual machine does not have.
@@ -409,7 +421,7 @@ impl Change<'_> {
     /// Whether the spec that is in force after the order comes from a deployment.
     fn follows_deployment(&self) -> bool {
         match self.stored {
-            // The workload returns to the local revision that the deployment has failed to replace.
+            // The workload returns to the unmanaged revision that the deployment has failed to replace.
             Some(stored) if self.abandons_update() && stored.is_taking_over() => false,
             // A start or a stop by a person does not take the workload out of its deployment.
             Some(stored) if !self.order.sets_spec() => stored.follows_deployment,
@@ -436,8 +448,8 @@ const fn is_unmanaged(record: &Record) -> bool {
 
 /// The revision that a rollback returns to, once `revision` has replaced `stored`.
 fn rollback_target(stored: &Record, revision: &str, has_failed: bool) -> Option<Box<Intent>> {
-    // A rollback should return to a revision that has worked. A revision has not worked yet if it has failed, or if it
-    // is still *taking over*: replacing a workload that no deployment has installed.
+    // A rollback should return to a revision that has worked. A revision has not worked yet if it has failed, or if its
+    // deployment is still taking over.
     let is_unproven = has_failed || stored.is_taking_over();
     let is_same_revision = stored.intent.revision == revision;
     let keeps_target = is_same_revision || (is_unproven && stored.previous.is_some());

@@ -98,9 +98,9 @@ impl ContainerUpdate<'_> {
         if previous.is_some() || current.is_some_and(Container::is_running) {
             return true;
         }
-        // An update can also return to a container that is down, as after a stop, a drain or a restart of the machine.
-        // A *job*, a container that runs to completion, is the exception, because a rollback would run the finished job
-        // again.
+        // A failed update can also roll back to a container that is down, as after a stop, a drain or a restart of the
+        // machine. A *job*, a container that runs to completion, is the exception, because a rollback would run the
+        // finished job again.
         self.record.is_update && !self.spec.is_job()
     }
 
@@ -112,9 +112,13 @@ impl ContainerUpdate<'_> {
     async fn matches_spec(&self, container: &Container) -> Result<bool, Failure> {
         let Some(inspected) = self.client.inspect(&container.id).await? else { return Ok(false) };
         let has_hash = labels::get(&inspected, labels::SPEC_HASH) == Some(&self.record.hash.0);
+        // A stopped container must be recreated before it starts if one of its secrets has changed, or a file that the
+        // agent has written for it is missing.
         let is_outdated =
             !container.is_running() && self.files.outdated(&self.spec.options, &inspected).await.is_some();
         let is_removed = matches!(container.state, State::DEAD | State::REMOVING);
+        // The image's tag may name another image by now. That matters only if an order has requested a refresh of the
+        // images.
         let has_image =
             self.record.refresh.is_none() || self.client.image_id(&self.spec.image).await? == inspected.image;
         Ok(has_hash && has_image && !is_removed && !is_outdated && settings::edited(self.spec, &inspected).is_none())
@@ -166,7 +170,8 @@ impl ContainerUpdate<'_> {
         labels::add_record(&mut body, self.record).map_err(|error| storage::failure("encrypt the record", &error))?;
         self.files.add(&self.record.id, &self.spec.options, &mut body).await?;
         if self.client.is_podman().await? {
-            // Podman before 5.1 cannot change a restart policy, so the container is created with that of its spec.
+            // Podman before 5.1 cannot change a restart policy later. So the container gets the policy of its spec at
+            // once, and the label tells `start` to leave the policy alone.
             body.labels.get_or_insert_default().insert(labels::FIXED_RESTART.to_owned(), true.to_string());
         } else if old.is_some() || !self.should_run() {
             // The old container may still run, or the workload should be stopped. So Docker must not start the new
@@ -195,6 +200,7 @@ impl ContainerUpdate<'_> {
                     if let Some(late) = Containers::find(self.client, self.node, &self.record.id).await?.next {
                         self.client.remove(&late.id, Volumes::Remove).await?;
                     } else if self.client.inspect(&name).await?.is_some() {
+                        // A container that does not belong to this workload has the name, so waiting cannot help.
                         return Err(failure);
                     }
                     sleep(health_check_period::INTERVAL).await;

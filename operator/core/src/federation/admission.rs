@@ -1,4 +1,8 @@
 //! Decides what the site table of a mesh admits: the sites of a hub, or the members of a site.
+//!
+//! A *hub* is a mesh that admits other clusters and machines, its *sites*. A *member* is a machine that joins a site,
+//! and counts as part of it. The *site table* lists those that a mesh has admitted. The *terms* of each are its rights
+//! and the public key that admits it, as its PeatPeer states them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,8 +54,8 @@ pub fn wanted_sites(listed: &Sites, site_table: Option<&SiteTable>, cluster_stat
 
 /// Whether a mesh without a site table gets one.
 pub fn needs_site_table(mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: &Sites) -> bool {
-    // A mesh that is about to join a hub gets no table for its gateways yet. With a table, its nodes would act as a hub
-    // until the invitation arrives.
+    // `spec.expose` normally gives a mesh a table even before it has sites. A mesh that still waits for its invitation
+    // to another hub is the exception, because with a table its nodes would act as a hub in the meantime.
     let awaits_invitation = mesh.join.is_some() && joined.is_none();
     let offers_gateways = mesh.expose.is_some() && !awaits_invitation;
     !wanted.is_empty() || offers_gateways
@@ -75,8 +79,9 @@ pub fn update(
 ) -> Records {
     members::describe(&mut site_table.hub, mesh, joined, wanted);
     site_table.budget = mesh.sites.budget.as_deref().and_then(budget::parse);
-    // A new UID of the namespace tells the table that the PeatPeers were restored from a backup. The UID and the
-    // revocations are recorded before any admission, or an old PeatPeer could admit a site that must stay out.
+    // A new UID of the namespace tells the table that the PeatPeers were restored from a backup. Those may include the
+    // PeatPeer of a site that was suspended or revoked after the backup. The table gets the UID and the revocations
+    // before it admits any site, so that it can refuse such a PeatPeer.
     if let Some(uid) = &cluster_state.namespace_uid {
         site_table.set_namespace(uid, issuer.now);
     }
@@ -142,15 +147,16 @@ fn record(
     if let Some(error) = refusal {
         return Err(Rejection::SiteTable(error));
     }
-    // An invited site requests its certificate. A site whose PeatPeer names its key may be unable to reach the hub. So
-    // its certificate goes into the status, from which `kubectl peat invite` reads it.
+    // A PeatPeer names either an invitation or the site's own key. In the first case, the site requests its certificate
+    // from a gateway. In the second case, the site may be unable to reach the hub. So its certificate goes into the
+    // status, from which `kubectl peat invite` reads it.
     let certificate = if terms.invited_until.is_none() { site_table.certificate(name, issuer) } else { None };
     let site = site_table.sites.get(name).cloned().unwrap_or_default();
     Ok(Record { site, certificate, enrolled: site_table.enrolled(terms) })
 }
 
-/// Builds `status.hub`. `access` has the access of each site in `site_table`. `with_peer` names the sites that have a
-/// PeatPeer, valid or not.
+/// Builds `status.hub`. `access` says whether each site in `site_table` is admitted, suspended or revoked. `with_peer`
+/// names the sites that have a PeatPeer, valid or not.
 pub fn hub_status(
     site_table: &SiteTable,
     access: &BTreeMap<String, Access>,
@@ -158,7 +164,8 @@ pub fn hub_status(
 ) -> HubStatus {
     let mut suspended = Vec::new();
     for (name, access) in access {
-        // A removed site that still has a PeatPeer is left out, because that PeatPeer shows why it is rejected.
+        // The table also removes a site whose PeatPeer exists but is rejected. The list leaves such a site out, because
+        // its PeatPeer already shows the reason.
         let is_rejected = with_peer.contains(name) && site_table.sites.get(name).is_some_and(|site| site.is_removed);
         if *access == Access::Suspended && !is_rejected {
             suspended.push(name.clone());

@@ -1,6 +1,8 @@
-//! Decides how one reconciliation changes the CA of a mesh, its site table, and its membership at a hub.
+//! Decides how one reconciliation changes the CA of a mesh, its site table, and the state that it keeps as a site of
+//! another hub.
 //!
-//! `decide` does no I/O, because it runs again if another replica has changed the Secret in the meantime.
+//! `decide` does no I/O, because it runs again if the CA's Secret has changed in the meantime. Every replica of the
+//! operator writes that Secret when it answers the certificate request of a site.
 
 use std::collections::BTreeSet;
 
@@ -62,8 +64,8 @@ pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) 
     // admits. A hub admits sites. A mesh that is itself a site admits *members*: machines that count as part of that
     // site.
     let joined = apply_join(authority, inputs);
-    // `trust` comes from the stored membership and not from `joined`, because a site keeps its membership when a new
-    // invitation is refused.
+    // `trust` is read from the CA, and not from the result of `apply_join`. That result is an error if a new invitation
+    // is refused, but the mesh then remains a site of its present hub.
     let trust = authority.federation.joined.present.as_ref().map(|membership| membership.trust.clone());
     let wanted = admission::wanted_sites(listed, authority.federation.site_table.as_ref(), cluster_state);
     let before = authority.federation.site_table.clone().unwrap_or_default();
@@ -89,6 +91,8 @@ fn apply_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Opti
         authority.federation.joined.leave();
         return None;
     };
+    // `lineage` lists the CA's keys through all rotations. The hub certifies the oldest key that the CA still has,
+    // because each later key can be verified from it. One certificate then covers the pods of all those keys.
     let keys = Keys { lineage: &authority.federation.lineage, signer: authority.oldest_key() };
     let followed = invitation::follow(secret, &authority.federation.joined, &inputs.listed, keys);
     if let Ok(membership) = &followed {
@@ -100,8 +104,9 @@ fn apply_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Opti
 fn hub_state(before: &SiteTable, site_table: &SiteTable, inputs: &Inputs<'_>) -> HubState {
     let mesh = &inputs.mesh.key;
     let access = site_table.access();
-    // A table that was restored from a backup lacks the sites that joined after that backup. Such a site gets its
-    // PeatPeer back once it has presented its certificate to a gateway.
+    // A table that was restored from a backup lacks the sites that joined after that backup. When such a site connects,
+    // the gateway passes its certificate to the operator. `unlisted` returns those certificates, and the operator
+    // recreates a PeatPeer from each.
     let witnessed = site_table.unlisted().map(|shown| site::adopted(&shown.name, &SiteTerms::of(shown), mesh));
     // Other sites are in the table but have no PeatPeer: they have used an invitation for several machines, or the
     // namespace was restored without their PeatPeers.

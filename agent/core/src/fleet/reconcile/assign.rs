@@ -1,4 +1,7 @@
 //! Decides which revision a machine is assigned, and whether that needs a new document.
+//!
+//! A revision is *completed* once it has passed all waves of a rollout. The *values* of a machine are those that
+//! `peat-agent machine set` has recorded for the `${machine.KEY}` variables of a spec.
 
 use super::candidate::Candidate;
 use super::{Plan, Planner};
@@ -57,8 +60,8 @@ impl Planner<'_> {
             key: candidate.heartbeat.seal_key.clone(),
             removals: self.deployment.removals,
             values,
-            // An undo waits neither for disk space nor for a maintenance window. A first installation is not that
-            // urgent.
+            // With `is_undo`, the machine waits neither for disk space nor for a maintenance window. A machine without
+            // a revision does not get the flag, because it has nothing to undo.
             is_undo: self.deployment.is_undo && wave.is_some() && candidate.has_revision,
             ..self.empty_terms(candidate.agent)
         };
@@ -75,9 +78,10 @@ impl Planner<'_> {
         terms.is_some_and(|terms| self.deployment.has_overwritten(terms.newest_change()))
     }
 
-    /// The name under which a machine gets a revision. A machine refuses a different spec under the name that it
-    /// already has. So the name gets a suffix for the version of the machine's values, and another if a second
-    /// deployment has used the same name for a different spec.
+    /// The name under which a machine gets a revision. A machine refuses an order that has the name of its present
+    /// revision but a different spec. So the name gets a suffix in two cases where the spec can differ. If the spec
+    /// uses the machine's values, their version is appended. If another deployment has given the machine a different
+    /// spec under this name, the id of the revision is appended.
     fn revision_id(&self, machine: &Machine, revision: &Revision, values: u64) -> String {
         let name = if values == 0 { revision.name.clone() } else { format!("{}+{values:x}", revision.name) };
         let Some(Assignment { revision_id: old_name, deployment: Some(old), .. }) = self.signed_assignment(machine)
@@ -155,8 +159,8 @@ fn installed<'c>(candidate: &Candidate<'c>) -> Option<&'c u64> {
     has_received(candidate).then_some(&terms.revision)
 }
 
-/// Whether a machine has acted on its assignment. Until then, the controller can replace the assignment without
-/// changing what the machine runs.
+/// Whether a machine has received its assignment and acted on it. Until then, the controller can replace the assignment
+/// without changing what the machine runs.
 const fn has_received(candidate: &Candidate<'_>) -> bool {
     !matches!(candidate.state, MachineState::Sent | MachineState::Blocked)
 }
