@@ -158,7 +158,8 @@ pub async fn start<N: Network>(setup: Setup<N>) -> Result<Running, DriverError> 
     Ok(Running { committed, recent, read_view, ended })
 }
 
-/// The counters on which a `ReadView` depends. When one of them changes, applications may see other documents.
+/// The counters on which a `ReadView` depends. A `ReadView` says which of the stored documents applications see, so the
+/// driver publishes a new one when a counter changes.
 #[derive(PartialEq, Eq)]
 struct ReadViewSource {
     visibility_changes: u64,
@@ -198,8 +199,8 @@ impl<N: Network> Driver<N> {
         let loading = Uptime::start();
         storage.load()?;
         if let Some(clock) = &mut config.clock_checkpoint {
-            // The checkpoint is the node's time as the previous process left it. The engine expects it to be advanced
-            // to the engine's own start, so the driver adds the time that loading the store has taken.
+            // The checkpoint carries the node's time over from the previous process. The engine takes it as the time of
+            // its own start, so the driver adds the time that loading the store has taken.
             clock.advance(loading.elapsed());
         }
         let now = Instant::now();
@@ -237,9 +238,9 @@ impl<N: Network> Driver<N> {
     fn run(mut self) {
         while self.receive() {
             self.metrics.health().begin_turn();
-            // Some frames ask this node to confirm what it stores, and the peer may drop its own copies after the
-            // answer. So the driver defers those frames until the store has been checked for damage. Here they return
-            // to the inbox.
+            // Before a peer drops its own copies of documents, it asks this node to confirm them. The engine answers
+            // from memory, and would not notice a damaged disk. So the driver defers such a frame while another thread
+            // checks the store for damage. After the check, the frame returns to the inbox here.
             for frame in self.storage.verified_frames() {
                 self.inbox.push(Message::Event(frame));
             }
@@ -358,7 +359,7 @@ impl<N: Network> Driver<N> {
             self.engine.handle(self.now(), input, &self.storage.rows(), &mut outputs);
         }
         // The engine runs its timers with every input, so only a turn without input needs a tick. `has_input` is tested
-        // first, because `deadline` visits all neighbours.
+        // first to save the cost of `deadline`, which visits all neighbours.
         if !has_input && self.engine.deadline().is_some_and(|at| at <= self.uptime.elapsed()) {
             self.engine.handle(self.now(), Input::Tick, &self.storage.rows(), &mut outputs);
         }
@@ -417,9 +418,10 @@ impl<N: Network> Driver<N> {
         if source == self.read_view_source {
             return;
         }
-        // The engine can *discard* a row that this site or pod may not read or write. Unlike a delete, that leaves no
-        // entry in the change log, so clients that watch for changes would miss it. The engine changes a number in the
-        // ledger instead. A new number ends all watches, and their clients read the documents again.
+        // Clients watch for changes by following the store's change log. When the engine *discards* a row that this
+        // site or pod may not read or write, that log gets no entry, so the clients would miss the removal. The engine
+        // therefore changes a number in the ledger. When that number changes, the node ends all watches, and the
+        // clients read the documents again.
         let discards = match self.storage.store.ledger_record(DISCARD_RECORD) {
             Ok(record) => record.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes),
             // The number cannot be read. A random one counts as a change, which is safer than missing a discarded row.
@@ -490,8 +492,8 @@ impl<N: Network> Driver<N> {
         }
     }
 
-    /// Refuses a write if the store is closed, if disk damage has destroyed the document that the edit needs, or if a
-    /// quota is exceeded. Documents that this turn has written count as stored.
+    /// Refuses a write if the store could not be reopened after a failed commit, if disk damage has destroyed the
+    /// document that the edit needs, or if a quota is exceeded. Documents that this turn has written count as stored.
     fn refusal(&mut self, request: &Request, outputs: &Outputs) -> Option<RequestError> {
         match request {
             Request::Write { key, edit, options } => self.refusal_of_edit(key, edit, options.condition, outputs),

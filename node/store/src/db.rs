@@ -1,10 +1,10 @@
-//! The storage engine of the disk store, a fjall database: keyspaces, batches and scans of raw keys and values.
+//! The fjall database of the disk store: keyspaces, batches and scans of raw keys and values.
 //!
 //! The database has five keyspaces:
 //! - `rows` maps the key of each document to its row and sequence number.
 //! - `history` has the Automerge histories of documents.
 //! - `log` is the change log. It maps a sequence number to the key of the document that changed.
-//! - `meta` has the store's id and format, and the engine's own records (its *ledger*).
+//! - `meta` has the store's id and format, and the sync engine's own records (its *ledger*).
 //! - `quarantine` keeps damaged rows and histories.
 //!
 //! What to do about damage is decided in `disk` and `rebuild`.
@@ -57,7 +57,8 @@ const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 
 /// fjall's worker threads. The first one flushes memtables. It passes compactions on to the others, and spins while all
-/// of them are busy. With two threads, that spinning takes a fifth of the CPU time of an import.
+/// of them are busy. With two threads, that spinning takes a fifth of the CPU time of an import, so the store uses
+/// three.
 const WORKERS: usize = 3;
 
 /// Open files kept for reuse.
@@ -250,9 +251,11 @@ impl FjallStore {
         id
     }
 
-    /// Whether the store has the table options of an earlier release, and is so large that they slow it down. fjall
-    /// cannot change the options of a keyspace, so only a copy helps. An uncompressed store is never copied, because
-    /// the release that created it could not open the copy.
+    /// Whether the store has the table options of an earlier release, and is so large that they slow it down. With
+    /// those options, the index of a large table is one block that does not fit into the cache.
+    ///
+    /// fjall cannot change the options of a keyspace, so only a copy helps. An uncompressed store is never copied,
+    /// because the copy would prevent a rollback to the release that created the store.
     pub(crate) fn has_outgrown_its_options(&self) -> bool {
         let is_partitioned =
             self.rows.config.index_block_partitioning_policy.iter().all(|is_partitioned| *is_partitioned);
@@ -315,7 +318,8 @@ impl FjallStore {
     /// Writes all rows and ledger records in one synced batch. `usage` is the store's usage before this batch.
     ///
     /// Each write that readers can see gets the next sequence number after `last`, and an entry in the change log. Any
-    /// other write keeps the row's number, which is 0 if the row has no log entry. An empty row removes the document.
+    /// other write keeps the row's number, which is 0 if the row has no log entry. An empty row removes the key from
+    /// the store. A delete is different: it writes a tombstone, which is a row like any other.
     pub(crate) fn write(
         &self,
         last: Seq,

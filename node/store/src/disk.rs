@@ -8,6 +8,9 @@
 //! A failed write may leave the journal torn, so fjall then refuses all writes until the database is opened again. It
 //! calls that state *poisoned*. This module reopens the database at once. If that fails, it tries again at each
 //! following commit, so that a full disk needs no restart of the process.
+//!
+//! To *quarantine* a damaged row, or a whole damaged store, is to move it to a place where reads do not find it. The
+//! *ledger* holds the sync engine's own records, such as its index of keys.
 
 mod backup_readers;
 mod moment;
@@ -41,7 +44,8 @@ use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use tracing::{error, warn};
 
-/// A journal of this many bytes is replayed in about ten milliseconds; shortening it is not worth the writes.
+/// A start replays a journal of this many bytes in about ten milliseconds. The store does not empty such a short
+/// journal, because it would first have to write all memtables to tables.
 const SHORT_JOURNAL: u64 = 1024 * 1024;
 
 /// How long closing waits for tables to be written. A timeout loses nothing, because the journal still has the rows.
@@ -300,8 +304,9 @@ impl DiskStore {
         self.replace_db(&mut db, rebuilt)
     }
 
-    /// Replaces the store by a copy with the present table options, if [its old ones slow it
-    /// down](FjallStore::has_outgrown_its_options) and the disk has space for the copy.
+    /// Replaces the store by a copy if the table options of an earlier release [slow it
+    /// down](FjallStore::has_outgrown_its_options), and the disk has space for the copy. fjall cannot change those
+    /// options in place.
     fn renew_options(&self) -> Result<(), StoreError> {
         let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
         let Some(old) = db.as_ref().filter(|old| old.has_outgrown_its_options()) else { return Ok(()) };
@@ -318,9 +323,9 @@ impl DiskStore {
         self.replace_db(&mut db, copy)
     }
 
-    /// The usage that the last batch has recorded in its *seal*, a record that shows that the ledger matches the rows.
-    /// Returns `None` if there is no valid seal, for example because an earlier release wrote last. `load` must then
-    /// read all rows.
+    /// The number and size of the stored documents, as the last batch has recorded them in its *seal*. The seal is a
+    /// record which shows that the ledger matches the rows. Returns `None` if there is no valid seal, for example
+    /// because an earlier release wrote last. `load` must then read all rows.
     fn sealed_usage(&self) -> Option<Usage> {
         self.with_db(|db| Ok(db.sealed_usage(self.last_seq()))).ok()?
     }
@@ -329,8 +334,8 @@ impl DiskStore {
     fn verify_rows(&self, visit: &RowVisitor<'_>) -> Result<(Vec<KvPair>, Usage), StoreError> {
         match self.with_db(|db| Ok(db.verify(visit)))? {
             Ok(found) => Ok(found),
-            // One failed read is no proof of damage, so the store is not replaced. The next start decides that, because
-            // it reads each sector several times.
+            // One failed read is no proof of damage, so the store is not replaced. The next start reads each sector
+            // several times, and so can tell whether the store is damaged.
             Err(source) if !is_damage(&source) => Err(StoreError::read(source)),
             Err(source) => {
                 self.rebuild(&source)?;
@@ -489,8 +494,9 @@ impl Store for DiskStore {
         // directory.
         self.check_in_place().map_err(|error| failed(Box::new(error)))?;
         if last > before {
-            // The first file reveals a journal that has lost its end, and the second a store that was replaced by an
-            // older copy.
+            // Two files record the last sequence number, so that the next start can detect lost commits. The file in
+            // the store's directory reveals a journal that has lost its end. The file outside it reveals a store that
+            // was replaced by an older copy.
             high_water::write(&self.folder, last);
             self.high_water.write(last);
         }
@@ -625,7 +631,8 @@ impl Store for DiskStore {
         if !is_urgent && self.backup_readers.has_any() {
             return Ok(());
         }
-        // The next commit opens a poisoned database again, and tells the driver.
+        // A poisoned database is left as it is. The next commit reopens it, and returns an error that makes the driver
+        // read the affected rows again.
         let Some(closing) = db.take_if(|db| !db.is_poisoned()) else { return Ok(()) };
         self.backup_readers.end_all();
         self.close_db(closing, WRITE_OUT_TIMEOUT);
@@ -676,7 +683,7 @@ fn read_if_corrupt(db: &FjallStore, raw: Vec<u8>) -> Result<Option<KvPair>, Stor
     Ok(corrupt.map(|value| (raw.into(), value)))
 }
 
-/// The batches that the scrubber may expect in the journal.
+/// The numbers of the last committed batches. The scrubber reports damage if the files end before those batches.
 fn expected_batches(db: &FjallStore) -> Batches {
     let batches = db.batches();
     // `is_poisoned` takes the lock of fjall's journal, and so waits for a running commit. If that commit fails, the

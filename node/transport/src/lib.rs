@@ -112,13 +112,14 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(1500);
 pub struct Setup<'a> {
     /// The key of this node.
     pub identity: &'a Identity,
-    /// Its node id, which peers show to people.
+    /// The name of this node (its node id), which peers show to people.
     pub name: &'a str,
     /// Addresses to bind, and the relay.
     pub config: &'a Config,
     /// How this node and its peers prove their membership.
     pub credentials: Credentials,
-    /// The driver's published view. The transport checks certificates against the node's time in it.
+    /// The driver's latest snapshot of the node's state. It has the node's time, which can differ from the system
+    /// clock. The transport checks certificates against that time.
     pub view: Arc<ArcSwapOption<NodeView>>,
     /// Receives connections, frames and failures.
     pub messages: mpsc::Sender<Message>,
@@ -170,7 +171,7 @@ struct Shared {
     files: Option<Files>,
     connections: Mutex<BTreeMap<ConnId, LiveConnection>>,
     dial_failures: DialFailures,
-    /// The routes on which this machine reaches its hub through another site.
+    /// The routes on which this machine reaches its *hub*, the cluster that it has joined, through another site.
     detours: forward::Detours,
     next_conn: AtomicU64,
     receive_budget: ReceiveBudget,
@@ -336,7 +337,7 @@ impl Network for Transport {
         match action {
             NetworkAction::Send { conn, peer: _, priority, frame } => {
                 let connections = self.0.connections();
-                // None: the connection has closed, and the driver will receive `Disconnected`.
+                // If the connection has closed, the frame is dropped. The driver will receive `Disconnected`.
                 let Some(live) = connections.get(&conn) else { return };
                 let queue = match (priority, &live.urgent_queue) {
                     (Priority::Urgent, Some(urgent_queue)) => urgent_queue,

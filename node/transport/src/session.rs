@@ -5,6 +5,9 @@
 //! permits.
 //!
 //! An *echo request* is a small datagram outside of any connection. Its reply shows that a node listens at an address.
+//!
+//! The *compression context* of a connection is the recent data that both sides remember, to compress later frames
+//! against it. A large one compresses better, but takes more memory.
 
 use super::close::{self, CloseCode, Refusal};
 use super::connection::Connection;
@@ -41,7 +44,8 @@ pub(super) const EXPORTER_LABEL: &[u8] = b"EXPORTER-peat-mesh-proof";
 const BYPASS_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 
 /// A node allows one connection with a large compression context per this many bytes of its memory limit. Each such
-/// context takes about 2 MB, so together they take an eighth of the limit.
+/// context takes about 2 MB, so together they take an eighth of the limit. Whatever the limit, `is_crowded` allows at
+/// least 16 and at most 128.
 const MEMORY_FOR_LARGE_CONTEXT: usize = 16 << 20;
 
 /// A connection whose peer has proved its membership.
@@ -245,8 +249,9 @@ impl Shared {
         }
     }
 
-    /// Exchanges the hub's *notice* (its revocation list) and forwarded datagrams with a peer at the hub or at another
-    /// site. For any other peer it never resolves.
+    /// Exchanges the hub's *notice* (its revocation list) with a peer at the hub or at another site. The same stream
+    /// carries the datagrams of a machine that reaches its hub through another site. For any other peer this never
+    /// resolves, because that would end the connection.
     async fn exchange_notices(&self, streams: &Streams, proof: &PeerProof, direction: Direction) {
         let (Some(sites), PeerProof::Federated(federated)) = (self.credentials.sites(), proof) else {
             return std::future::pending().await;
@@ -269,9 +274,10 @@ impl Shared {
         std::future::pending().await
     }
 
-    /// Records the name and the process of a peer that has connected. If an earlier process of that peer returns, two
-    /// running nodes have the same key. This node then closes its existing connection to that key with
-    /// `CloseCode::CLONE`, so that the node at its other end can log the cause.
+    /// Records the name and the process of a peer that has connected. Each process has a new random id, so a restart
+    /// never brings an old id back. If an id that was replaced connects again, two running nodes have the same key.
+    /// This node then closes its existing connection to that key with `CloseCode::CLONE`, so that the node at its other
+    /// end can log the cause.
     fn record_contact(&self, peer: PeerId, Offer { name, process, .. }: Offer) {
         let cloned = self.traffic.with_history(peer, |history| {
             history.contact.name.clone_from(&name);
@@ -287,8 +293,8 @@ impl Shared {
         }
     }
 
-    /// Handles a path MTU black hole, in which packets of the maximum size no longer reach the peer. The node splits
-    /// its datagrams from now on if it can.
+    /// Handles a path MTU black hole, in which packets of the maximum size no longer reach the peer. If it can, the
+    /// node from now on sends each large datagram as several smaller ones.
     fn check_for_black_hole(&self, connection: &Connection, capabilities: Capabilities) {
         if !connection.meter.estimate().take_black_hole() || connection.is_relayed() {
             return;
@@ -299,8 +305,8 @@ impl Shared {
         if capabilities.has(Capability::Splitting) && self.endpoints.common.splitting.start(address) {
             info!(%peer, %address, "full packets do not reach a peer; the node splits them");
         } else {
-            // Splitting cannot be started, so the node reconnects. The dial diagnoses the path, and backs off between
-            // its attempts.
+            // Splitting cannot be started, so the node reconnects. While it dials again, it diagnoses the path, and
+            // backs off between its attempts.
             CloseCode::PATH_LOST.close(connection);
         }
     }

@@ -37,11 +37,11 @@ use tracing::debug;
 /// queue overflows, the connection is closed, and the nodes catch up after they reconnect.
 const QUEUED_FRAMES: usize = 1 << 15;
 
-/// Memory budget for received frames of all connections in bytes. It applies twice: to frames that wait for the driver,
-/// and to large frames that are being received.
+/// Memory budget for received frames of all connections in bytes. There are two budgets of this size: one for frames
+/// that wait for the driver, and one for large frames that are being received.
 ///
-/// It lets several peers send while one frame of the maximum size waits. A reader without budget stops reading, and
-/// flow control then stops its peer.
+/// The size lets several peers send while one frame of the maximum size waits. A reader without budget stops reading,
+/// and flow control then stops its peer.
 const RECEIVE_BUDGET: usize = 4 * MAX_FRAME_BYTES;
 
 /// A frame up to this size needs no budget while it is being received. Each stream receives one frame at a time, which
@@ -215,8 +215,9 @@ impl Streams {
             // The engine makes further frames when it receives `Sent`. So that report waits until QUIC is about to run
             // out of data, and those frames have the newest state.
             let most_to_await = match stream {
-                // QUIC sends from both streams in turn, so an urgent batch has left after twice its size is delivered.
-                // It need not wait for the backlog of the main stream.
+                // QUIC sends from both streams in turn, so urgent frames get at least half of the link. Once the
+                // connection has delivered twice the size of this batch, the batch has therefore left. Its report need
+                // not wait for the backlog of the main stream.
                 Priority::Urgent => 2 * written,
                 Priority::Normal => u64::MAX,
             };
@@ -265,8 +266,8 @@ impl Streams {
             },
         };
         // The peer finishes its priority stream before the main one. So all urgent frames have arrived, but this node
-        // may not have read them, or even accepted their stream. One poll accepts the stream if there is one, and shows
-        // whether reading must go on.
+        // may not have read them, or even accepted their stream. `now_or_never` polls the reader of urgent frames once.
+        // That accepts the stream if there is one, and shows whether reading must go on.
         let is_unread = matches!(ended, Err(StreamError::Ended)) && (&mut urgent).now_or_never().is_none();
         if is_unread && has_urgent.load(Ordering::Relaxed) {
             let _ = timeout(SHUTDOWN_TIMEOUT, urgent).await;

@@ -79,7 +79,8 @@ impl Documents {
     /// Replaces a document, and returns when it is on disk.
     pub(super) async fn put(&self, collection: &str, doc_id: &str, json: &str) -> Result<(), ConnectError> {
         let key = parse_writable_key(collection, doc_id)?;
-        // The reservation covers the parsed document, so it comes before the parsing.
+        // All calls share one memory budget. The parsed document counts against that budget, so the call reserves the
+        // memory before it parses.
         let reservation = self.memory.reserve(Purpose::Documents, cost::write(json)).await.or_status()?;
         let document = self.parse(&key, "json_data", json)?;
         self.write(key, Edit::Put(document), Condition::Always.into(), reservation).await.map(drop)
@@ -182,8 +183,8 @@ impl Documents {
         Ok(ControlFlow::Continue(state))
     }
 
-    /// The maximum bytes of JSON in a response with several documents. Like a `Write` request, a response may carry
-    /// twice the limit for one document. It never exceeds `MAX_RESPONSE_JSON`.
+    /// The maximum bytes of JSON in a response with several documents. That is twice the size of the largest document,
+    /// as for a `Write` request, but at most `MAX_RESPONSE_JSON`.
     pub(super) fn response_limit(&self) -> usize {
         MAX_RESPONSE_JSON.min(2 * self.limit)
     }
@@ -207,8 +208,9 @@ impl Documents {
         if json.len() * MAX_GROWTH > self.limit {
             self.check_size(field, &document)?;
         }
-        // The collections of some records are last-writer-wins, and may let documents expire. An application that
-        // stores other documents there may not expect that, so the node logs a warning.
+        // The collections of some records are last-writer-wins, and may let documents expire. An application may pick
+        // the name of such a collection for its own documents, and not expect those rules. So the node warns once if a
+        // document there has fields that the record lacks.
         self.special.check(self.handle.kinds().or_status()?, key.collection(), &document);
         Ok(document)
     }

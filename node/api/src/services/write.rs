@@ -128,7 +128,8 @@ fn parse_edit(documents: &Documents, request: proto::Edit) -> Result<DocumentEdi
         // A *default* is a document that loses against any write from another node.
         Some(edit::Condition::IfAbsent(absent)) if absent.as_default => Condition::AsDefault,
         // A node that has not finished its first sync cannot know that the document is absent. Such a node writes a
-        // default, and any other node makes an ordinary write.
+        // default, so that it cannot overwrite a document that has not arrived yet. Any other node makes an ordinary
+        // write.
         Some(edit::Condition::IfAbsent(_)) => Condition::AbsentOrDefault,
         Some(edit::Condition::IfExists(_)) => Condition::Exists,
         Some(edit::Condition::IfVersion(version)) => Condition::Version(parse_version(&version)?),
@@ -217,7 +218,7 @@ impl ConcernRequest {
         self.memory.begin_long_wait();
         let written = keys.iter().zip(results.iter()).filter(|(_, result)| is_written(result));
         let written: BTreeSet<&Key> = written.filter_map(|(key, _)| key.as_ref()).collect();
-        // The edits may have taken a part of the time.
+        // Applying the edits has used some of the time until the call's deadline.
         let wait = self.wait.min(self.deadline.saturating_duration_since(Instant::now()));
         let waits = written.into_iter().map(async |key| {
             // The edit is durable already, so a failed wait must not fail the call. The result then reports that no

@@ -19,8 +19,8 @@
 //! 7. The receiver confirms what it has stored. On the sender, `neighbour/confirm.rs` passes that to `Custody`, which
 //!    tracks the writes that no peer has confirmed yet.
 //!
-//! A push can be lost, and a queue can overflow. So neighbours also compare their hash trees from time to time, in
-//! `neighbour/compare.rs`. What differs joins the path at step 2.
+//! A push can be lost, and a queue can overflow. So neighbours also compare Merkle trees (*hash trees*) of their
+//! documents from time to time, in `neighbour/compare.rs`. What differs joins the path at step 2.
 
 use super::neighbours::Neighbours;
 use crate::base::ids::{Key, PeerId};
@@ -117,8 +117,8 @@ impl Broadcast {
             if neighbour.flow().sends_with(key, bits) {
                 receivers.push(neighbour);
             } else if needs_receipt_from(neighbour, is_local) {
-                // This node may not send the document to this neighbour. Another node may deliver it there, so this
-                // node still asks for a receipt.
+                // This node is not permitted to send the document to this neighbour. The document can still get there
+                // through another node, so this node asks for a receipt.
                 neighbour.ask_about(key);
             }
         }
@@ -211,9 +211,9 @@ impl Broadcast {
 
 /// Whether this node needs a receipt from `neighbour` for a change that it may not send there.
 ///
-/// This node asks only a neighbour that replicates everything that this node does. A local write needs a receipt,
-/// because it counts as unsent until a peer confirms it. A change that came from a peer is on another disk already, so
-/// it needs a receipt in only two cases:
+/// This node asks only a neighbour that replicates everything that this node does, and so this document too. A local
+/// write needs a receipt, because it counts as unsent until a peer confirms it. A change that came from a peer is on
+/// another disk already, so it needs a receipt in only two cases:
 /// - The neighbour is the hub, and a site counts the changes that its hub lacks.
 /// - A caller waits until the neighbour has acknowledged everything.
 fn needs_receipt_from(neighbour: &Neighbour, is_local: bool) -> bool {
@@ -227,8 +227,10 @@ fn can_replace(faster: &Neighbour, slower: &Neighbour) -> bool {
         return false;
     }
     let hold = &faster.flow().theirs().hold;
-    // `faster` qualifies if it is known to replicate everything that this node does (`faster.covers()`), or everything
-    // that `slower` does. `hold` is the set of documents that a peer says it replicates. If a peer claims all documents
-    // and still fails the first test, its permissions limit it or are not known yet. Its `hold` then proves nothing.
+    // `faster` qualifies in two cases:
+    // - It is known to replicate everything that this node does (`faster.covers()`).
+    // - It is a partial replica, and its part (`hold`) includes the part of `slower`.
+    // The second case excludes a peer whose `hold` is all documents. If `covers()` is false for such a peer, its
+    // permissions limit it or are not known yet, so its `hold` does not show what it can deliver.
     faster.covers() || (!hold.is_all() && hold.covers(&slower.flow().theirs().hold))
 }

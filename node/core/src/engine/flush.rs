@@ -3,8 +3,9 @@
 //!
 //! - The *ledger* holds the engine's own records, such as its index of keys. It is committed together with the rows.
 //! - `Custody` tracks which rows of this node are confirmed to be on the disk of a peer.
-//! - A *leftover* is a row that this node no longer replicates. In the *handoff*, the node drops each leftover once a
-//!   peer has confirmed it.
+//! - A *leftover* is a row that this node, as a partial replica, is no longer configured to replicate. In the
+//!   *handoff*, the node drops each leftover once a peer has confirmed it.
+//! - The *hub* is the cluster that this node's site has joined. It grants the site its permissions.
 //! - A *window* limits the bytes that may wait in the transport for one stream to a neighbour.
 
 use super::MeshEngine;
@@ -68,16 +69,17 @@ impl MeshEngine {
         }
         self.reconnect(batch.outputs);
         self.drop_leftovers(batch);
-        // This drops documents that the site may no longer read, if its hub has them.
+        // The site may have lost the permission to read some documents. This step drops those that the hub has stored.
         self.drop_hidden(batch);
 
         // These steps look at the result of all inputs, so they run once for each batch.
         self.broadcast.apply_priorities(&mut self.local, &mut self.neighbours, batch);
         self.first_sync.advance(&mut self.local.stage, &mut self.neighbours, &self.peers, &self.hold, now.uptime);
-        // This node *doubts* a peer whose disk may have lost rows that the peer had confirmed. This step ends the doubt
-        // once the two nodes have compared their rows, or cannot go on comparing.
+        // This node *doubts* a peer whose disk may have lost rows that the peer had confirmed. The two nodes then
+        // compare their rows, and those that the peer lacks count as unconfirmed again. This step ends the doubt once
+        // the comparison has finished, or cannot go on.
         self.review.review_doubts(&mut self.local, &self.neighbours);
-        // One confirmation can cover very many rows. `Custody` updates about one page of such rows in each batch, so
+        // One confirmation can cover very many rows. `Custody` updates only a limited number of them in each batch, so
         // that the work delays no write.
         self.local.custody.advance_sweeps(&self.local.replica);
         // This is the periodic search for unsent writes that the neighbours have refused.
@@ -102,7 +104,8 @@ impl MeshEngine {
             }
             return;
         }
-        // The nodes of a site report to each other which writes have not reached their hub.
+        // The nodes of a site report to each other which writes have not reached their hub. So any of them can take
+        // over the connection to the hub, and go on counting those writes.
         self.hub_reports.exchange(&mut self.local, &mut self.neighbours);
         for neighbour in self.neighbours.values_mut() {
             neighbour.flush(&mut self.local, batch);
@@ -166,6 +169,7 @@ impl MeshEngine {
     pub fn revert(&mut self, keys: &mut BTreeSet<Key>, rows: &dyn Rows) {
         self.local.transactions.revert(keys);
         keys.retain(|key| !self.revert_row(key, rows));
+        // The failed batch may have advanced the first sync with rows that were not stored.
         self.local.stage = self.first_sync.committed();
         self.count_leftovers();
         // The handoff is cancelled, so that a failing disk does not get one batch of removals after another.
@@ -182,9 +186,9 @@ impl MeshEngine {
         let is_reverted = replica.revert(key, rows);
         let is_unchanged = before.is_some() && replica.index.version(key) == before;
         if !is_unchanged && replica.has_row(key) && !replica.is_dispensable(key) {
-            // What `Custody` knows of this key applies to the row that was in memory. The stored row differs, and may
-            // even be newer, because a reopened store can show a batch that seemed lost. So it counts as a new write
-            // that no peer has confirmed.
+            // `Custody` has tracked confirmations for the row that was in memory, and the stored row differs from that
+            // one. It may even be newer: the store is reopened after a failed commit, and can then recover a batch that
+            // seemed lost. So the stored row counts as a new write that no peer has confirmed.
             self.local.record_unconfirmed(key);
         }
         for neighbour in self.neighbours.values_mut() {

@@ -33,10 +33,12 @@ impl MeshEngine {
                 }
                 self.broadcast.forward(&key, changed, Upstream { peer, author }, &mut self.neighbours, uptime);
             }
-            // Every node expires this document by its own clock, so the expiry need not be forwarded.
+            // This tombstone only records that the document's lifetime has ended. Every node expires the document by
+            // its own clock, so the tombstone need not be forwarded.
             Event::Delete { key, .. } if self.local.replica.is_dispensable(&key) => {}
-            // A garbage-collected tombstone is no longer in the index of documents. It is forwarded by the separate
-            // exchange of deletes.
+            // This node has stored the tombstone as garbage-collected, like the peer, so it is not in the index of
+            // documents. Neighbours compare such tombstones separately (`neighbour/deletes.rs`), and `offer_delete`
+            // repeats that comparison.
             Event::Delete { key, .. } if self.local.replica.is_collected(&key) => {
                 for (other, neighbour) in self.neighbours.iter_mut() {
                     if *other != peer {

@@ -13,8 +13,8 @@
 //!    document is replaced whole. In a `full` one, the fields that differ become a change in Automerge.
 //! 4. `replica/save.rs` encodes the row, adds it to the batch, and updates the index. Later inputs of the batch read it
 //!    through `replica/batch.rs`, as if it were stored.
-//! 5. `neighbour/local.rs` counts the write as unsent, and [`broadcast`](super::broadcast) queues it for the
-//!    neighbours.
+//! 5. `neighbour/local.rs` counts the write as *unsent* until a peer confirms it, and [`broadcast`](super::broadcast)
+//!    queues it for the neighbours.
 //! 6. After the last input of the batch, `engine/flush.rs` adds the frames and the records of the ledger.
 //! 7. The driver commits the batch, sends the frames, and only then answers the caller. If the commit fails,
 //!    `engine/flush.rs` reverts the engine to the stored state.
@@ -137,7 +137,8 @@ impl MeshEngine {
         }
         let (_, Timestamp(first_time)) = edits[0];
         // `add_own` calls the first closure only for the first transaction id of this process. Later ids count up from
-        // that one.
+        // that one. The second closure identifies the `latest` documents, for which the engine remembers fewer earlier
+        // edits.
         transactions.add_own(edits, || rng.next_u64() ^ first_time, |key| replaced.contains(key));
     }
 
@@ -160,13 +161,15 @@ impl MeshEngine {
             // After its first sync the node knows whether the document exists, so it makes an ordinary write.
             options.condition = Condition::Absent;
         }
-        // `border` has the permissions of this pod, and those that the hub (the cluster that this site has joined)
-        // grants to the site. Peers would reject a write without permission, so this node refuses it at once.
+        // Peers would reject a write without permission, so this node refuses it at once. `border` checks the
+        // permissions of this pod and those of its site. A site gets its permissions from the *hub*, the cluster that
+        // it has joined.
         self.local.border.check_write(key).map_err(RequestError::NotPermitted)?;
         self.check_memory(key, edit)?;
 
-        // The change feed emits one event for each row of a batch. The event counts as local only if every visible
-        // change of the row in this batch came from an application on this node.
+        // A client that watches for changes gets one event for each row of a batch, and the event says whether the
+        // change was local. Several inputs can change one row. The event is local only if applications on this node
+        // have made every change that readers can see.
         let has_other_change =
             batch.outputs.writes.get(key).is_some_and(|earlier| earlier.visible && !earlier.is_local);
         let changed = match self.local.replica.quarantine.missing(key) {
@@ -208,7 +211,8 @@ impl MeshEngine {
         }
         let has_earlier_version = is_live(key, batch);
         let replica = &mut self.local.replica;
-        // The edit gets a later timestamp than the missing version, unless that version is far ahead of the clock.
+        // The edit must win over the missing version, so it gets a later timestamp. The exception is a version far
+        // ahead of this node's clock: following it would spread one node's wrong time through the mesh.
         replica.write_after(missing);
         if matches!(edit, Edit::Merge { .. } | Edit::Update { .. }) {
             // This node may still store an earlier version. A patch of that one is allowed if it will merge with the
@@ -252,7 +256,8 @@ impl MeshEngine {
     }
 }
 
-/// Write concerns: every neighbour is asked to acknowledge a document while a caller waits for that.
+/// A *write concern* makes a caller wait until certain peers, or enough of them, have stored a document. Meanwhile this
+/// node asks every neighbour to acknowledge the document.
 impl MeshEngine {
     /// Registers a caller that waits for a write concern until `deadline`, and asks the neighbours to acknowledge
     /// `key`.

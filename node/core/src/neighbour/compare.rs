@@ -1,5 +1,8 @@
 //! Finds what differs between this node and a neighbour: by the hash tree, by samples, and for a first sync.
 //!
+//! Nodes push each change to their neighbours, but a push can be lost, or a neighbour can be offline. A *comparison*
+//! finds those documents.
+//!
 //! A *bucket* is a node of the hash tree: all keys whose hashes are in one range. Its *digest* is a hash of those rows.
 //!
 //! 1. A timer opens the comparison, and this node sends the root of its hash tree.
@@ -49,11 +52,11 @@ impl Neighbour {
         }
         self.take_deferred_if_space_is_ample(local);
         let is_deferred_refused = self.refuses_deferred || self.status.refuses_deferred();
-        // While one side holds documents back, the roots cannot become equal.
+        // While one side holds documents back, the roots cannot become equal, so `on_due` backs off exponentially.
         let must_differ = self.is_a_disk_full(local) || self.connection.is_rationed() || is_deferred_refused;
         self.comparison.on_due(must_differ, &self.connection, local);
         let root = self.shared_root(local);
-        // This never withdraws a root that is pending already, however long that root waits to be sent.
+        // If the root of an earlier comparison still waits to be sent, it stays pending, whatever is decided here.
         if self.comparison.decide_to_open(root, self.wants.is_due(), &self.queue, &self.connection, local.uptime) {
             self.pending.queue(Signal::Root);
         }
@@ -69,8 +72,8 @@ impl Neighbour {
             self.report_disk(local);
         }
         self.ask_about_overdue(local);
-        // A site checks whether its hub has lost documents that the site may only read, as after a restore from a
-        // backup.
+        // The *hub*, the cluster that this site has joined, may have lost changes in a restore from a backup. No
+        // comparison finds those in documents that the site may only read, so a separate *audit* looks for them.
         self.confirmation.advance_audit(self.is_ready_for_questions());
     }
 
@@ -112,7 +115,8 @@ impl Neighbour {
         }
         self.check_known_terms(known);
         if self.pending.has(Signal::Terms) {
-            // Until the peer has the present terms, its root may be that of other rows.
+            // The terms decide which rows are shared. Until the peer has the present terms, its root may cover another
+            // set of rows, so comparing the roots would show nothing.
             return;
         }
         if self.shared_root(local) == theirs {
@@ -285,8 +289,9 @@ impl Neighbour {
         preferred.next().is_none()
     }
 
-    /// Removes the tombstones from the peer's list that are collected here. They are reported to the peer, and not
-    /// requested from it.
+    /// Removes from the peer's list the tombstones that this node has garbage-collected, and so dropped from its hash
+    /// tree. This node does not request them. It reports them to the peer, which collects them too, so that the two
+    /// trees become equal.
     pub(super) fn remove_collected(
         &mut self,
         local: &Local,
@@ -321,7 +326,8 @@ impl Neighbour {
         self.connection.link().is_costly() && self.connection.has(Capability::Newest) && local.stage == Stage::Done
     }
 
-    /// The roots differ. Returns whether the comparison waits for the exchange of samples.
+    /// Begins the exchange of samples if that is worthwhile, after the roots were found to differ. Returns whether the
+    /// comparison waits for that exchange.
     fn waits_for_sample(&mut self, local: &Local) -> bool {
         // A new peer has not parted from this node: it lacks everything.
         let has_parted = !self.comparison.was_equal() && self.stage() == Some(Stage::Done);
@@ -352,8 +358,9 @@ impl Neighbour {
             }
         }
         self.comparison.compare_after_documents();
-        // A sample skips up to one in `STEP` rows, so the estimate may be too early by that share. The peer may
-        // therefore have the oldest of these rows, and the event leaves them out.
+        // `Event::Lacks` can make rows count as unconfirmed again, so it should list only rows that the peer lacks. A
+        // sample has gaps, so the estimate may be too early. The peer may therefore have the oldest `1 / STEP` of these
+        // rows, and the event leaves those out.
         keys.truncate(keys.len() - keys.len() / STEP);
         keys.retain(|key| !local.replica.is_dispensable(key));
         Event::lacks(keys)
@@ -367,7 +374,8 @@ impl Neighbour {
         self.first_sync.their_stage(&self.connection)
     }
 
-    /// Whether this node has everything that the peer had at the start of the peer's present stage.
+    /// Whether this node has everything that the peer had at the start of the peer's present stage. The check starts
+    /// over with each stage, because a peer in its own first sync may have received more documents.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.first_sync.has_caught_up(&self.connection, self.wants.is_due())
     }

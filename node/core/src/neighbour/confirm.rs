@@ -1,18 +1,21 @@
 //! Turns the answers of a neighbour into receipts, and asks for those that are overdue. [`Custody`](crate::custody)
 //! uses the receipts to track which rows of this node are stored on another disk.
 //!
-//! - A *receipt* proves that a peer has a row on its disk. One `Frame::Receipt` covers all recently sent documents:
-//!   both nodes add up the versions of those documents, and the sender compares the two sums.
+//! The node asks in three ways: for all recently sent documents, for a single document, or for a whole *bucket*. A
+//! bucket is a subtree of the hash tree of documents.
+//!
+//! - A *receipt* is a peer's confirmation that it has committed a row to its disk. One `Frame::Receipt` covers all
+//!   recently sent documents: both nodes add up the versions of those documents, and the sender compares the two sums.
 //! - A *question* asks about a single document or a bucket. The peer answers for a document with an *acknowledgement*,
 //!   which counts as a receipt, or with a *refusal*.
 //! - A *mark* is a value of a logical clock that advances with each change and each request. A request carries its
 //!   mark, and the answer confirms only the changes up to that mark.
-//! - A *probe* asks the peer about a whole bucket of the hash tree.
+//! - A *probe* is a question about a bucket.
 //! - The *terms* of a node state which documents it replicates, and what its neighbour may read and write there.
 //! - The *flow* is the set of documents that are replicated with the peer, in each direction. It follows from the terms
 //!   of both nodes.
-//! - A *leftover* is a row that this node no longer replicates, and keeps only until a peer has stored it. Dropping it
-//!   then is its *handoff*.
+//! - A *leftover* is a row that this node no longer replicates, and keeps only until a peer has stored it. The node
+//!   then drops the row, which is called a *handoff*.
 //! - A *drain* waits until peers have stored all rows of this node, so that the node can be removed.
 
 use super::{Event, Neighbour};
@@ -37,7 +40,7 @@ const MAX_OVERDUE: usize = 1 << 14;
 
 /// Asking.
 impl Neighbour {
-    /// A caller starts or stops waiting until the peer has everything.
+    /// Sets whether a caller waits until the peer has stored everything. If that changes, the questions start over.
     pub(crate) fn set_awaited(&mut self, is_awaited: bool) {
         if self.confirmation.is_awaited() != is_awaited {
             self.confirmation.set_awaited(is_awaited);
@@ -117,17 +120,17 @@ impl Neighbour {
         }
     }
 
-    /// A comparison is due. Asks about writes whose receipts are overdue: they may have reached the neighbour before
-    /// this connection, or through another node.
+    /// Asks about writes whose receipts are overdue: they may have reached the neighbour before this connection, or
+    /// through another node. This runs whenever a comparison of hash trees is due.
     pub(super) fn ask_about_overdue(&mut self, local: &Local) {
-        // This node remembers only a limited number of refusals, and the others are *unlisted*. Once the list has space
-        // again, it asks about everything to find those.
+        // This node remembers only a limited number of refusals, and the others are *unlisted*. Once the node can
+        // remember more, it asks about every document again, to find the unlisted ones.
         if self.confirmation.has_room_for_unlisted() {
             self.restart_acks();
         }
         self.confirmation.repeat_refused(&self.connection, &self.queue);
-        // A peer in its first sync fetches everything by itself. When it has finished, that confirms all writes at
-        // once.
+        // A peer in its first sync fetches everything by itself. The end of that sync confirms all writes at once, so
+        // this node does not ask about single ones.
         if self.stage() != Some(Stage::Done) && local.stage == Stage::Done && self.flow().is_all() {
             return;
         }
@@ -185,7 +188,7 @@ impl Neighbour {
         self.check_complete(local);
     }
 
-    /// The peer answers a request for a receipt. It is asked about each document that the receipt does not confirm.
+    /// Handles the peer's receipt. This node then asks the peer about each document that the receipt does not confirm.
     pub(super) fn on_receipt(
         &mut self,
         local: &mut Local,
@@ -238,7 +241,7 @@ impl Neighbour {
                 self.confirmation.on_refusal(&key, number, obstacle, self.connection.flow());
                 events.push(Event::Refused(key));
             } else {
-                // It has expired here now, and the peer may confirm that state.
+                // The document has now expired here too, so this node asks the peer to confirm the expired state.
                 self.ask_about(&key);
             }
         }
@@ -269,9 +272,9 @@ impl Neighbour {
 
     /// Whether the peer's receipt for `key` is reliable enough for a handoff.
     ///
-    /// A peer checks its disk for damage before it answers its first probe. Until then its receipts rest on its
-    /// in-memory state, which proves nothing about the disk. So this node waits for a probe to confirm the row again.
-    /// Probes do not cover garbage-collected tombstones, so any receipt is accepted for those.
+    /// A peer checks its disk for damage before it answers its first probe. Until then it may confirm a row that its
+    /// disk has damaged since the commit, because it answers from memory. So this node waits for a probe to confirm the
+    /// row again. Probes do not cover garbage-collected tombstones, so any receipt is accepted for those.
     fn is_receipt_verified(&self, local: &Local, key: &Key) -> bool {
         self.status.has_verified_store() || local.replica.is_collected(key)
     }
@@ -287,8 +290,8 @@ impl Neighbour {
         );
     }
 
-    /// Records that the peer has stored the leftovers among `keys`. The probes start over whenever a leftover changes,
-    /// so the receipt is for its present state.
+    /// Records that the peer has stored the leftovers among `keys`. The receipt counts for the present state of each
+    /// row. That is safe, because the probes start over whenever a leftover changes.
     pub(super) fn accept_leftovers(&self, local: &mut Local, keys: &[Key], outputs: &mut Outputs) {
         let mark = local.custody.mark();
         for key in keys {

@@ -40,9 +40,9 @@ struct Selected {
 impl Neighbour {
     /// Queues a change with its content or as an announcement.
     pub(crate) fn push_change(&mut self, key: &Key, since: &Since, author: Option<Author>, uptime: Duration) {
-        // A change can reach this node through a third one before its author has sent it here. The author has the
-        // content already, and may be behind a thin link. So the author gets only an announcement, and then drops the
-        // change from its own queue for this node.
+        // The *author* is the node that wrote the change. If the peer is the author, the change has come here through a
+        // third node. The peer has the content already, and may be behind a thin link, so it gets only an announcement.
+        // That tells the peer that it need not send the change to this node any more.
         let is_author = author.is_some_and(|author| self.connection.peer().0.starts_with(&author));
         // Announcements and questions take memory too, so they have the same limit as the queue.
         let pending = self.push.unannounced(uptime).max(self.confirmation.questions().pending_keys());
@@ -67,8 +67,9 @@ impl Neighbour {
         self.push.is_eager()
     }
 
-    /// Queues the changes of `key` after `since`, if this node may send the document to the peer. If `key` is queued
-    /// already, that entry starts earlier in the history and includes these changes. Only `Since::Start` replaces it.
+    /// Queues the changes of `key` after `since`, if this node may send the document to the peer. `since` is a point in
+    /// the document's history. If `key` is queued already, the queue keeps its earlier point, which includes these
+    /// changes. The exception is `Since::Start`, which queues the whole history.
     pub(crate) fn enqueue(&mut self, key: &Key, since: Since) {
         if self.flow().sends(key) && self.admits(key, self.queue.len()) {
             self.confirmation.on_change(key, &self.connection);
@@ -85,7 +86,7 @@ impl Neighbour {
     }
 
     /// Whether there is memory to queue `key`, given the number of `others` that wait for the peer. If not, the peer
-    /// gets the document after the next comparison or probe.
+    /// gets the document later, once the two nodes check their hash trees for differences.
     fn admits(&mut self, key: &Key, others: usize) -> bool {
         // A comparison fills the queue up to `most_queued`. New writes may fill it to twice that, and *preferred*
         // documents (those of urgent or high priority) to three times, so that a long comparison does not lock them
@@ -128,8 +129,8 @@ impl Neighbour {
         local: &mut Local,
         batch: &PendingRows<'_>,
     ) -> Option<Frame> {
-        // A comparison may have found more documents than the queue holds. The queue is refilled in large portions,
-        // because it sorts its keys, so that the documents of one portion are read in the order of the store.
+        // A comparison may have found more documents than the queue holds. The queue sorts its keys. So refilling it in
+        // large portions lets the node read many documents in the order of the store.
         if self.queue.len() <= self.most_queued / 4 {
             let shared = local.replica.index.view(self.connection.flow().shared());
             self.comparison.unqueued.refill(&mut self.queue, self.most_queued, shared);
@@ -191,7 +192,8 @@ impl Neighbour {
             } else if is_whole && !needs_pieces {
                 self.await_receipt(&key, &version, priority, local);
             }
-            // A caller waits for this document, so it gets an acknowledgement of its own.
+            // A caller may be waiting until the peer has stored this document, or all documents. The node then requests
+            // an acknowledgement at once, and does not wait for the next receipt.
             if is_whole && (local.custody.concerns().has(&key) || self.confirmation.needs_ack_at_once(&key)) {
                 self.request_ack(&key);
             }
@@ -228,7 +230,8 @@ impl Neighbour {
             self.confirmation.on_withheld(key, local.custody.next_mark());
         }
         self.comparison.on_changes_skipped();
-        // The peer still gets a delete, but only as timestamps, without the history of the document.
+        // A peer that cannot take the document's history can still apply a delete, because that needs only the
+        // timestamps.
         if let Share::Timestamps(since) = share {
             return Some(Selected { since, is_whole: false });
         }

@@ -4,7 +4,9 @@
 //!   *version* is a hash of the revision.
 //! - Each compaction or recreation of a document starts a new *generation* of its history.
 //! - A tombstone is *collected* when garbage collection has dropped its history and removed it from the hash tree.
-//! - An expiry is *premature* if the document is not yet due by the clock and the policy of this node.
+//! - An *expiry* is the tombstone that a node writes when a document's lifetime ends. It is *premature* if the document
+//!   is not yet due by the clock and the policy of this node.
+//! - A version is *quarantined* if this node knows of it, but could not store it.
 //! - A merge has *gaps* if the received changes build on others that this node lacks.
 
 use super::content::payload_size;
@@ -78,6 +80,8 @@ impl Neighbour {
             (None, Some(_)) => Exchange::REQUEST,
             (Some(_), None) => Exchange::SEND_ALL,
             (Some(ours), Some(theirs)) => {
+                // While this node's disk or memory is full, the peer holds most changes back, so a request for them
+                // would be in vain.
                 let is_in_vain = full_disk::is_request_in_vain(self.local_fault(local), key, &ours, &theirs);
                 // A node that shuts down accepts no documents, so it must not ask for the peer's changes first.
                 let may_ask_first = !has_asked && self.flow().receives(key) && !local.is_leaving && !is_in_vain;
@@ -114,8 +118,8 @@ impl Neighbour {
         for (key, version, payload) in docs {
             // The payload may bring edits that an incomplete atomic write waits for.
             let expected = Expected::of(local, &key, version, &payload);
-            // *Deferred* documents are those that can wait at their writer. A node that runs short of disk space asks
-            // the peer to hold them back.
+            // *Deferred* documents are the backlog of a message queue, which can stay on its writer's disk. A node that
+            // runs short of disk space asks the peer to hold them back.
             if payload.is_live() && is_deferred(&key) {
                 self.on_deferred(local, payload_size(&payload));
             }
@@ -187,9 +191,9 @@ impl Neighbour {
             && self.may_be_behind(local)
             && local.replica.is_due_on_arrival(key, &payload, batch)
         {
-            // The document looks expired here. But the peer's clock may be behind, which would make the document look
-            // older than it is. This node stores nothing, not even a tombstone. With a tombstone, the next local write
-            // would recreate the document, and remove the fields that the peer still has.
+            // This node would expire the document at once. But the peer's clock may be behind, which would make the
+            // document look older than it is. So this node stores neither the document nor its expiry. After an expiry,
+            // the next local write would recreate the document, and remove the fields that the peer still has.
             if let Some(catch_up) = self.first_sync.catch_up_mut() {
                 catch_up.on_document(key);
             }
@@ -231,8 +235,9 @@ impl Neighbour {
         if let Some(catch_up) = self.first_sync.catch_up_mut() {
             catch_up.on_document(key);
         }
-        // The history of this deleted document cannot be stored, but the delete needs only its timestamps. The row here
-        // then differs from the peer's, so this node collects it early, and has the peer do the same.
+        // The history of this deleted document cannot be stored, but the delete needs only its timestamps. Without the
+        // history, the row here differs from the peer's, and the two hash trees would never become equal. So both nodes
+        // collect the tombstone early, which removes it from their trees.
         if let Some(lifecycle) = tombstone {
             self.merge(local, key, version, Payload::Changes { lifecycle, changes: Vec::new() }, batch, events)?;
             if local.replica.collect_early(key, batch)?.is_some() {
@@ -266,7 +271,8 @@ impl Neighbour {
             self.record_change(local, key, version, batch);
         }
         if author.is_some() && local.replica.index.version(key) != Some(version) {
-            // The row is not as the author wrote it, so the author may lack some of it.
+            // The author of a change normally gets only an announcement of it. But the merged row is not as the author
+            // wrote it, so the author may lack some of it, and is treated like any other neighbour.
             author = None;
         }
         events.push(Event::Content { key: key.clone(), version, changed: merged.changed.clone(), author });
@@ -296,11 +302,12 @@ impl Neighbour {
         Ok(())
     }
 
-    /// Remembers that the peer's `version` was merged, if the stored row cannot prove that. The peer will ask for an
-    /// acknowledgement of that version if the document flows only from there to here, or if the peer shuts down.
+    /// Remembers that the peer's `version` was merged, so that this node can acknowledge it later. The record is needed
+    /// only if the stored row does not show that it includes that version.
     fn record_merged(&mut self, local: &Local, key: &Key, version: Version, merged: &Merged) {
-        // In those two cases the peer never receives this node's newer state. Without this record, it would repeat its
-        // request for an acknowledgement for ever.
+        // A peer normally receives this node's newer state, and stops asking about its own version. It never receives
+        // that state if the document replicates only from the peer to this node, or if the peer shuts down. Without the
+        // record, such a peer would ask for an acknowledgement for ever.
         if !self.flow().receives_only(key) && !local.custody.is_leaving(&self.connection.peer()) {
             return;
         }
@@ -309,9 +316,9 @@ impl Neighbour {
         let is_collected = merged.changed.is_none() && local.replica.index.version(key).is_none();
         let is_hidden = merged.sender_behind || is_collected;
         // This node must not acknowledge a history of which it has only a part. A merge without gaps normally shows
-        // that the history is complete. It does not while an older generation is cached, because changes from other
-        // neighbours may have closed the gaps. No record is needed then: `Replica::containment` looks up the peer's
-        // heads in that cache.
+        // that the history is complete. The exception is a cached history of an older generation. It also has changes
+        // from other neighbours, and those may have closed the gaps. No record is needed then: `Replica::containment`
+        // looks up the peer's heads in that cache.
         let is_complete = !merged.gaps && !local.replica.has_older(key);
         if is_hidden && is_complete {
             self.replies.mark_merged(key, version);
@@ -372,9 +379,9 @@ impl Neighbour {
     ) {
         for (key, version) in theirs {
             if self.is_leftover(&key) && local.replica.deletes.has_plain_expiry(&key) {
-                // This node no longer replicates the row, and counts it among the rows that it must hand to a peer and
-                // then drop. The handoff skips collected expiries, because they need no other copy. So if the node
-                // collected this one, the row would stay in that count for ever.
+                // This node does not collect an expiry that it no longer replicates. It counts such a row until a peer
+                // confirms it, and then drops the row. But it never asks peers about a collected expiry, because that
+                // needs no other copy. So a collected row would stay in the count for ever.
                 continue;
             }
             // After a failed read, the next comparison names the tombstone again.
@@ -425,8 +432,9 @@ fn compare_revisions(
         }
         // One of the two rows wins as a whole.
         (_, theirs) if rank(ours) > rank(&theirs) => Ok(Exchange::SEND_ALL),
-        // The peer's row is the expiry of this node's version, yet the peer requests the document. So the peer
-        // considers that expiry premature. If this node answered with a request, the two would loop forever.
+        // The peer stores the expiry of this node's version, yet requests the document. So the expiry is premature by
+        // the peer's clock and policy, although not by this node's. This node sends the document, because the two would
+        // otherwise answer each other's requests with requests forever.
         (_, theirs) if !may_ask_first && theirs.newest() == ours.newest().expired() => Ok(Exchange::SEND_ALL),
         (_, _) => Ok(Exchange::REQUEST),
     }

@@ -80,7 +80,8 @@ impl Neighbour {
         let mut frame = Frame::decode(bytes);
         let mut events = Vec::new();
 
-        // The peer's notices about its commits and its own sync count even while the sync of this node is off.
+        // Even while its own sync is off, this node records the peer's commit numbers, and whether the peer's sync is
+        // on.
         if let Ok(Frame::Commit(number)) = frame {
             local.custody.on_commit_number(self.connection.peer(), number);
             return events;
@@ -139,7 +140,8 @@ impl Neighbour {
 
     fn dispatch(&mut self, local: &mut Local, frame: Frame, batch: &mut PendingRows<'_>, events: &mut Vec<Event>) {
         if matches!(frame, Frame::Children(_) | Frame::Keys { .. } | Frame::Want(_)) {
-            // The peer is in the middle of a comparison, which another one would only repeat.
+            // These frames show that a comparison is under way. This node postpones its own, which would find the same
+            // differences.
             self.comparison.postpone(self.connection.link(), local.uptime);
         }
         if local.is_leaving && asks_for_receipt(&frame) {
@@ -180,13 +182,15 @@ impl Neighbour {
             Frame::ReceiptRequest(number) => self.replies.queue_receipt(number),
             Frame::Receipt { number, sum, differing } => self.on_receipt(local, number, sum, differing, batch.outputs),
             Frame::Refusal(refusals) => self.on_refusals(local, refusals, batch, events),
-            // The peer is short of disk space, and refuses *deferred* documents, which can wait at their writer. It
-            // repeats this report with each comparison, so a repetition must not start another comparison.
+            // The peer is short of disk space, and refuses *deferred* documents: the backlog of a message queue, which
+            // can stay on its writer's disk. The peer repeats this report with each comparison, so a repetition must
+            // not start another comparison.
             Frame::Disk(Some(StorageFault::NoDeferred)) if self.status.refuses_deferred() => {}
             Frame::Disk(fault) => {
                 self.status.on_disk_report(fault);
-                // A peer whose disk fails may have dropped frames, so this node forgets which lists of atomic writes it
-                // has sent there.
+                // Before the documents of an atomic write, this node sends the list of its edits, once for each
+                // connection. A peer whose disk fails may have dropped those lists, so this node no longer counts them
+                // as sent.
                 self.transactions.on_frames_dropped();
                 self.resume_unless_full(local);
             }
@@ -201,7 +205,8 @@ impl Neighbour {
                 events.extend(self.on_keys(local, bucket, after.as_ref(), upto.as_ref(), &rows));
             }
             Frame::Want(wants) => events.extend(self.on_wants(local, wants, batch)),
-            // A node that shuts down accepts no documents, so that its own send queues can become empty.
+            // A node that shuts down accepts no documents. It would have to forward them, and its send queues might
+            // never become empty.
             Frame::Docs(_) if local.is_leaving => {}
             Frame::Docs(docs) => self.on_docs(local, docs, batch, events),
             Frame::Transactions(theirs) => self.on_transactions(local, theirs, batch),

@@ -46,11 +46,12 @@ enum Work {
     FirstSync,
     /// Reports that this node's disk is full or fails, or works again.
     Disk,
-    /// Lists rows that this node has removed because the hub does not permit them to its site.
+    /// Lists rows that this node has removed because its site lacks the permission for them.
     Discarded,
-    /// Reports to a node of the same site which writes have not reached the hub.
+    /// Reports to a node of the same site which writes have not reached the *hub*, the cluster that the site has
+    /// joined.
     HubReport,
-    /// Confirms all documents that have arrived since the peer's last `ReceiptRequest`.
+    /// Answers a `ReceiptRequest`, and so confirms the documents that arrived between that request and the one before.
     Receipt,
     /// Answers an `AckRequest` for documents that this node will not store.
     Refusal,
@@ -114,8 +115,8 @@ impl Work {
         // `Leave` precedes every answer to a question. The peer takes an answer as proof of a lasting copy, so it must
         // first learn that this node shuts down.
         visit(Self::Leave)
-            // A new peer starts to write format 2 when its first sync ends, unless it has met a node that does not. So
-            // this frame precedes those that can end that sync.
+            // A new peer starts to write format 2 when its first sync ends, unless it has received `FormatHeldBack`
+            // from some node. So this frame precedes those that can end that sync.
             || visit(Self::FormatHeldBack)
             // `Clock` precedes the documents, because a peer with a wrong clock may need this node's time to correct
             // the timestamps of its own documents. Urgent documents do not wait for this frame.
@@ -166,10 +167,10 @@ impl Work {
 
     /// Whether `make_frame` must run for this kind even if it is not due, because it also updates some state:
     /// - `FirstSync` cancels `ProbeDeletes` if this node has no delete to ask about.
-    /// - `Root` updates the number of queued documents that must be sent before the comparison goes on.
+    /// - `Root` counts the queued documents, because a comparison may have to wait until they are sent.
     /// - `AckRequest` advances the `Mark`, a logical clock that shows whether a change came before or after a question.
     /// - `Content` starts a new round in the queue, which takes documents of each priority in a fixed ratio.
-    /// - `Announce` extends the time for which announced changes count as not yet delivered.
+    /// - `Announce` extends the time for which recently announced changes count as part of the peer's backlog.
     #[inline]
     const fn always_runs(self) -> bool {
         matches!(self, Self::FirstSync | Self::Root | Self::AckRequest | Self::Content | Self::Announce)
@@ -184,8 +185,9 @@ impl Neighbour {
         }
         self.request_overdue(local);
         self.send_pending(local, batch);
-        // Repeated questions and comparisons wait while documents are pending. Under constant writes, some are pending
-        // at the start of every flush, so these two steps run only after the content has been sent.
+        // The node postpones repeated questions and new comparisons while documents are queued. Under constant writes,
+        // the queue has documents at the start of every flush, so these two steps run only after the content has been
+        // sent.
         self.repeat_questions(local.uptime);
         self.open_comparison(local);
         self.send_pending(local, batch);
@@ -200,7 +202,7 @@ impl Neighbour {
 
     /// The uptime at which the next timer of this neighbour expires.
     pub(crate) fn deadline(&self) -> Duration {
-        // A request for a receipt that cannot leave must not wake the node again and again.
+        // While no `ReceiptRequest` can be sent, its timer is ignored. It would only wake the node again and again.
         let can_request = self.has_room(Priority::Normal) && !self.connection.awaits_terms();
         let mut deadline = self.comparison.deadline();
         deadline = earlier(deadline, self.push.deadline());
@@ -235,8 +237,9 @@ impl Neighbour {
     }
 
     fn send(&mut self, priority: Priority, frame: &Frame, local: &Local, outputs: &mut Outputs) {
-        // The peer may count almost any frame as proof that this node stores a document. So this node first sends the
-        // number of its last commit. If its disk later loses that commit, the peer knows that the proof is void.
+        // The peer may count almost any frame as proof that this node stores a document: even an announcement shows
+        // which version is here. So this node first sends the number of its last commit. If its disk later loses that
+        // commit, the peer knows that the proof is void.
         if self.names_commits()
             && let Some(name) = self.streams.name_commit(priority, local.custody.history())
         {

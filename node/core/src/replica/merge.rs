@@ -1,5 +1,7 @@
 //! Merges a document that a peer sent, from its arrival ([`Replica::merge`]) to the new row.
 //!
+//! Of two versions of a `latest` document, the later one wins as a whole.
+//!
 //! A `full` document has an Automerge history and a `Lifecycle`, which holds the timestamps of its last edit and last
 //! delete. A merge takes the union of the changes and the later of each timestamp (`join`), so the order in which
 //! messages arrive does not matter. A write that keeps the time to live does not move the last edit, but can still win
@@ -9,7 +11,8 @@
 //! the lower one has are rebased onto it, unless a later delete has removed them; see [`crate::docs::compaction`].
 //!
 //! A tombstone is *collected* when garbage collection has dropped its history. A *correction* is a change that the
-//! merging node adds if the merge gave a value that nobody wrote.
+//! merging node adds if the merge gave a value that nobody wrote. For example, one node removes an object while another
+//! edits one of its fields, and Automerge keeps only that field.
 //!
 //! An *expiry* is the tombstone that a node writes when a document's lifetime ends. It is *premature* if the document
 //! is not yet due by the clock and the policy of this node.
@@ -72,8 +75,8 @@ impl Replica {
         let last = LastWrite::from(&payload);
         if last.newest.is_expiry() && self.expiry.is_of_unknown_age(last.newest) {
             // The peer runs an earlier release, and has expired the document by a timestamp from a clock that was never
-            // set. Such a timestamp does not show the document's age. For a local row with one, `expire` restarts the
-            // lifetime instead of ending it, so the document stays.
+            // set. Such a timestamp does not show the document's age, so the document should stay. If the local row has
+            // such a timestamp too, `expire` restarts its lifetime instead of ending it.
             self.expire(key, batch)?;
         }
         if let Payload::Changes { lifecycle, .. } = &payload {
@@ -99,8 +102,9 @@ impl Replica {
     /// collected, and the document here was written later. The local document was then created again, and the fields
     /// from before the expiry must not merge into it.
     ///
-    /// If the peer asks for an acknowledgement of such a tombstone, this node refuses. A peer of an earlier release
-    /// accepts no refusal, and gets the acknowledgement.
+    /// If the peer asks for an acknowledgement of such a tombstone, this node refuses, because it has not stored the
+    /// tombstone. A peer of an earlier release accepts no refusal, and would go on waiting, so it gets the
+    /// acknowledgement.
     pub(super) fn ignores_tombstone(&self, key: &Key, policy: &Policy, theirs: Lifecycle) -> bool {
         !theirs.is_live()
             && self.expiry.is_outdated(policy, theirs)
@@ -224,9 +228,11 @@ impl Replica {
         }
     }
 
-    /// The fast path for a row of the same generation. It merges timestamps that come without changes, and does not
-    /// load the history for that. If the history is short, it loads it and applies the changes in one pass. Returns
-    /// `None` if the caller must load the document and merge it normally.
+    /// Two fast paths for a row of the same generation:
+    /// - Timestamps that come without changes are merged without loading the history.
+    /// - A short history is loaded and gets the peer's changes in one pass.
+    ///
+    /// Returns `None` if the caller must load the document and merge it normally.
     fn merge_into_row(
         &mut self,
         key: &Key,
@@ -348,7 +354,8 @@ impl Replica {
         let before = ours.doc.heads();
         let applied = ours.doc.apply(received.changes)?;
         if applied.gaps && applied.added.is_empty() {
-            // No change could be applied, so the timestamps of the peer are not merged either.
+            // No change could be applied, so the timestamps of the peer are not merged either. They would make the
+            // older content here look newly written.
             self.cache.put(key, ours.doc);
             return Ok(Merged { gaps: true, ..Merged::default() });
         }
@@ -378,8 +385,9 @@ impl Replica {
         // An earlier head remains if the changes of the peer do not build on it.
         let is_concurrent = new_heads.len() < full.doc.heads().len();
         let mut corrected = reconcile::within_generation(&mut full.doc, ours.generation, &mut applied, rules.as_ref())?;
-        // One node may have expired and recreated the document, which removed its fields, while it stayed live on the
-        // other. The merge then restores those fields.
+        // One node may have expired the document and then created it again, which removes the old fields. If the
+        // document stayed live on the other node all the time, those fields are still valid, so the merge restores
+        // them.
         let is_recreated = full.lifecycle.is_live() && full.lifecycle.tombstone.is_some_and(Timestamp::is_expiry);
         if is_recreated && rules.is_some() && !new_heads.is_empty() {
             let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
@@ -538,6 +546,7 @@ impl Replica {
         let heads = ours.doc.heads();
         let corrected = self.undo_earlier_delete(key, joined, || last_change(&ours.doc, before.generation), batch)?;
         let merged = Merged { sender_behind: corrected.is_live(), ..Merged::default() };
+        // The row keeps its generation, because it still has the history of that generation.
         ours.lifecycle = Lifecycle { generation: before.generation, ..corrected };
         if ours.lifecycle == before {
             self.put_back(key, Loaded::Full(ours));

@@ -88,8 +88,8 @@ impl Replica {
         // change event and its history records.
         let pending = batch.outputs.writes.remove(key);
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);
-        // A history of long values is no smaller as a saved document, and takes long to compress. So it stays a list of
-        // changes, as long as the memory budget allows loading it in that form.
+        // If a history consists mostly of long values, encoding it as a saved document takes long and saves no space.
+        // So such a history stays a list of changes, as long as the memory budget allows loading it in that form.
         let shrinks = !doc.is_some_and(|doc| self.keeps_changes(doc));
         let encode_all = |added| self.whole_history(doc, added);
         let history = layout.add(added, pending.and_then(|write| write.history), shrinks, encode_all);
@@ -118,7 +118,8 @@ impl Replica {
         self.record_row(key, &revision, text.is_some(), row.len());
         let pending = batch.outputs.writes.remove(key);
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);
-        // If the document was a `full` one until now, `drop_history` has queued the removal of its records here.
+        // If the document was a `full` one until now, the pending write has the removal of its history records, which
+        // `drop_history` has queued.
         let history = pending.and_then(|write| write.history);
         batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false, place: 0 });
     }

@@ -5,6 +5,9 @@
 //! - Timestamps come from a hybrid logical clock (HLC): a wall time and a counter.
 //! - An *expiry* is the tombstone that a node writes when a document's lifetime ends.
 //! - *Merge rules* in the policy of a collection make a field a counter or a set, for example.
+//! - A *change* is one entry in the Automerge history of a `full` document.
+//! - The `Lifecycle` in the row of a `full` document has its time to live, and the timestamps of its last edit and last
+//!   delete.
 //! - The functions return `Changed`: `None` if nothing has changed, or else the point in the document's history after
 //!   which neighbours lack changes.
 
@@ -63,10 +66,11 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         self.check_condition(key, condition, batch)?;
-        // If the row was written while the clock was wrong, the replica may still have to correct its timestamp. It
-        // does so now, because the timestamp of this write must be later than the corrected one.
+        // The replica corrects the timestamps of rows that were written while the clock was behind, a few in each
+        // batch. If this row still waits for its turn, it is corrected now, because this write must get a later
+        // timestamp than the corrected one.
         self.correct_date(key, batch)?;
-        // The policy of a collection is a document too, with its own way to merge.
+        // The policy of a collection (its *settings*) is stored as a document too, but has its own way to merge.
         match edit {
             Edit::Put(policy) if self.has_settings(key) => {
                 return self.write_settings(key, PolicyEdit::Put(policy), batch);
@@ -119,8 +123,9 @@ impl Replica {
         Ok(changed)
     }
 
-    /// Applies `update` to the document. Some updates take two changes, for example removing an element from a set and
-    /// adding it again. [`Update::first_step`] gives the document after the first change.
+    /// Applies `update` to the document. Some updates take two changes. For example, if a set already has the element
+    /// to add, the replica removes the element and adds it again, so that it survives an earlier, concurrent removal.
+    /// [`Update::first_step`] gives the document after the first change.
     fn update(
         &mut self,
         key: &Key,
@@ -165,8 +170,8 @@ impl Replica {
         Ok(Ttl::from_secs(left.max(1)))
     }
 
-    /// Whether the document has expired by a time to live that a write set, so that a write with `keeps_ttl` would
-    /// recreate it without any expiry.
+    /// Whether a write with `keeps_ttl` would recreate an expired document as one that never expires. That happens if
+    /// the document had its own time to live, and the policy of its collection sets none.
     fn would_lose_its_expiry(&mut self, key: &Key, batch: &PendingRows<'_>) -> Result<bool, ReplicaError> {
         let Some(revision) = self.stored_revision(key, batch)? else { return Ok(false) };
         if !revision.newest().is_expiry() || revision.ttl().is_none() {
@@ -174,7 +179,8 @@ impl Replica {
         }
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
         // On `true`, `write` fails with `Expired`, which asks the caller to set a new time to live. A collection that
-        // forbids deletes would refuse that too, so the write is allowed there.
+        // forbids deletes refuses every time to live, so the caller could not comply. The write is therefore allowed
+        // there.
         Ok(policy.document_lifetime().is_none() && policy.deletion != Deletion::Immutable)
     }
 
@@ -243,10 +249,10 @@ impl Replica {
 
     /// The timestamp of a put with this time to live, which follows the `last` write or delete of its document.
     ///
-    /// The timestamp is [marked](Timestamp::shortens_life) if an earlier version may expire later than this one.
-    /// Suppose that a peer misses this put, and receives only the expiry that ends it. That peer still has the earlier
-    /// version, whose lifetime has not ended. Without the mark, the peer would conclude that the expiry came too early,
-    /// and keep the document.
+    /// The timestamp is [marked](Timestamp::shortens_life) if an earlier version may expire later than this one. The
+    /// expiry of this version inherits the mark with the timestamp. A peer needs the mark if it misses this put and
+    /// receives only the expiry. That peer still has the earlier version, whose lifetime has not ended. Without the
+    /// mark, it would blame the expiry on a wrong clock or an outdated policy, and keep the document.
     fn timestamp_of_put(
         &mut self,
         key: &Key,
@@ -266,8 +272,8 @@ impl Replica {
         let follows_delete = !last.newest.is_expiry() && self.deletes.binding().has(key);
         let is_outlived = lifetime(&policy, last).is_none_or(|lifetime| last.newest.wall() + lifetime > end);
         // The mark is the highest bit of the HLC counter, so setting it makes the timestamp later. While timestamps are
-        // ahead of the clock, only that counter orders the writes. The mark would distort that order, so it is left
-        // out.
+        // ahead of the clock, only that counter orders the writes. A marked write would then win over later writes
+        // without the mark, so the mark is left out.
         let is_ahead = is_later(stamp.wall(), self.clock.time());
         if (follows_delete || is_outlived || last.newest.shortens_life()) && !is_ahead {
             return Ok(stamp.shortening_life());
@@ -275,8 +281,9 @@ impl Replica {
         Ok(stamp)
     }
 
-    /// Returns `document` with each unchanged number in its stored spelling, such as `2.0` for `2`. Returns `None` if
-    /// `document` can be written as it is.
+    /// Returns `document` with each unchanged number in its stored spelling, such as `2.0` for `2`. A client that reads
+    /// `2.0` and writes `2` has edited nothing, so that must not count as a change. Returns `None` if `document` can be
+    /// written as it is.
     fn respell(
         &self,
         key: &Key,
@@ -305,7 +312,6 @@ impl Replica {
 
     /// Makes the stored document equal to that of `put`, in the way that its kind requires.
     fn put(&mut self, key: &Key, put: Put<'_>, batch: &mut PendingRows<'_>) -> Result<Changed, ReplicaError> {
-        // A client that reads 2.0 and writes 2 has edited nothing.
         let respelled = self.respell(key, put.document, &put.encoding.rules, batch)?;
         let put = Put { document: respelled.as_ref().unwrap_or(put.document), ..put };
         let Put { document, life: life @ Lifetime { ttl, .. }, .. } = put;
@@ -327,8 +333,8 @@ impl Replica {
         match (kind, loaded) {
             (Kind::Full, Some(Loaded::Full(full))) => self.put_full(key, put, full, batch),
             (Kind::Full, loaded) => {
-                // The new document keeps the timestamp of a garbage-collected tombstone, so that it replaces the
-                // deleted content on other nodes.
+                // Garbage collection drops the history of a deleted document, but keeps the timestamp of the delete.
+                // The new document carries that timestamp, so that nodes which still have the deleted fields drop them.
                 let deleted = match loaded {
                     Some(Loaded::Collected(deleted)) => deleted,
                     Some(Loaded::Full(_) | Loaded::Latest(_)) | None => Lifecycle::default(),
@@ -392,7 +398,8 @@ impl Replica {
         let lifecycle = Lifecycle { generation: Generation::recreated_after(lifecycle.tombstone), ..lifecycle };
         let text = document.to_json();
         // Building a document in Automerge costs ten times as much as encoding its first change directly. The direct
-        // way works unless the document needs merge rules or *format 2*, which adds packed values and keyed lists.
+        // way works unless the document needs merge rules or *format 2*. That encoding is for very large documents, and
+        // for lists whose elements merge by a key.
         if encoding.rules.is_empty()
             && !encoding.uses_format_2(document, false)
             && let Some(change) = initial_change::encode(document, self.actor, written).map_err(FullError::Shape)?
@@ -419,16 +426,16 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         let content = Content::of(document, &encoding, full.doc.has_format_2)?;
-        // A patch that removes fields may name ones that no document can have. Estimating its memory then fails, and
-        // the estimate for the whole document is used instead.
+        // A patch may remove a field that no document can have, such as one whose path is too long. Estimating the
+        // memory of that patch fails, and the estimate for the whole document is used instead.
         let weigh = |patch| Content::of(patch, &encoding, full.doc.has_format_2).unwrap_or(content).weight;
         self.memory.check_edit(&full.doc, content.weight, patch.map(weigh))?;
 
         // Neighbours that are up to date lack only what follows the present heads.
         let since = Since::Heads(full.doc.heads());
         let last_write = LastWrite::from(full.lifecycle);
-        // A write with `keeps_ttl` does not update the row's timestamp, so the last change may be later than the row
-        // shows. The new timestamp must follow that change too.
+        // A write with `keeps_ttl` does not update the row's timestamp (see below), so the last change may be later
+        // than the row shows. The new timestamp must follow that change too.
         self.timestamps.observe(full.doc.last_timestamp(), self.clock.time());
         let stamp = self.timestamp_of_put(key, Some(last_write), ttl, batch)?;
 
@@ -451,8 +458,8 @@ impl Replica {
         let written = written.unwrap_or_default();
         check_changes(&written)?;
         added.extend(written);
-        // A write that keeps the time to live leaves the lifecycle alone. With a new timestamp, its old deadline would
-        // override a concurrent extension by another node.
+        // A write that keeps the time to live leaves the lifecycle alone. Another node may have extended the time to
+        // live concurrently. If the lifecycle here got a new timestamp, the old deadline would win over that extension.
         if is_recreated || !life.is_kept {
             full.lifecycle = Lifecycle { edited: Some(stamp), ttl, ..full.lifecycle };
         }
@@ -513,14 +520,15 @@ impl Replica {
         let last_write = view.revision.newest().max(last_change.unwrap_or_default());
         let mut stamp = self.next_timestamp(Some(last_write))?;
         if matches!(condition, Condition::Version(_)) && peat_names::is_queue(key.collection()) {
-            // The producer of a message queue reuses ids, and may have written a new message with this id on another
-            // node. The delete gets the earliest possible timestamp, so that the new message survives it.
+            // The caller means to delete only the message with this version. But the producer of a message queue reuses
+            // ids, and may have written a new message with this id on another node. The delete gets the earliest
+            // possible timestamp, so that the new message survives it.
             stamp = last_write.next();
         }
         match view.revision {
             Revision::Full { heads, lifecycle } => {
-                // The history of this expired document has been garbage-collected. If the row kept its heads, peers
-                // would request those changes endlessly.
+                // If the document has expired, its history may have been garbage-collected. The row must then drop its
+                // heads, or peers would request those changes endlessly.
                 let heads = if view.state == State::Collected { Vec::new() } else { heads };
                 let since = Since::Heads(heads.clone());
                 let revision = Revision::Full { heads, lifecycle: Lifecycle { tombstone: Some(stamp), ..lifecycle } };

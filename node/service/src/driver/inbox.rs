@@ -10,8 +10,9 @@ use std::time::Duration;
 /// does not wait long.
 pub(super) const MAX_BATCH: usize = 512;
 
-/// The inbox holds at most this many messages that are not calls. Further messages stay in the driver's FIFO queue,
-/// where a call cannot overtake them.
+/// The inbox holds at most this many messages that are not calls. Further messages stay in the driver's bounded FIFO
+/// queue, which makes peers wait when it is full. The drawback is that a call cannot overtake the messages in that
+/// queue.
 const CAPACITY: usize = 4096;
 
 /// How long a turn works for peers while no calls come.
@@ -71,9 +72,9 @@ impl Inbox {
         self.calls.is_empty() && self.others.is_empty()
     }
 
-    /// Whether the driver may gather more messages: no caller waits for an answer, and the batch is not full. Only a
-    /// frame (a message of a peer) or an event (such as a new connection) can wait. The sender of any other message
-    /// waits for an answer, or for the driver to stop.
+    /// Whether the driver may delay the turn to gather more messages. It may if the batch is not full, and the inbox
+    /// has only frames (messages of peers) and events (such as a new connection). Any other message would keep its
+    /// sender waiting. The driver asks after each message, so only the last one needs a check.
     pub(super) fn may_wait(&self) -> bool {
         let is_of_peer = matches!(self.others.back(), Some(Message::Event(_) | Message::Frame { .. }));
         is_of_peer && self.calls.is_empty() && self.others.len() < MAX_BATCH
@@ -95,7 +96,8 @@ impl Inbox {
                 request: Request::Write { .. } | Request::WriteAll { .. } | Request::Await { .. } | Request::Conflicts { .. },
                 ..
             }
-            // These events change the permissions of this node's site or pod, so no write may overtake them.
+            // These events change the permissions of this node's site or pod, so no later write may overtake them. They
+            // therefore join the queue of the calls.
             | Message::Event(Input::Border(_) | Input::PodRights(_)) => self.calls.push_back(message),
             _ => self.others.push_back(message),
         }

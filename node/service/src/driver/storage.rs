@@ -9,6 +9,9 @@
 //! The *store* here is the node's database. After a failed commit it must be opened again, and until that succeeds it
 //! is *closed*. A closed store may still be readable. The node then goes on sending its documents, so it can still be
 //! *drained*: it can hand everything to its peers before it is removed.
+//!
+//! The *ledger* is the part of the store with the engine's own records, such as its index of keys. A *partition* is the
+//! set of documents that belong to one site.
 
 mod ledger;
 mod unsaved;
@@ -68,13 +71,15 @@ pub(super) struct Storage {
     has_ledger_failed: bool,
     /// The earliest time for that reload.
     next_reload: Option<Instant>,
-    /// Whether the engine has loaded its ledger while the store was closed. Opening the store replays its journal,
-    /// which may recover the failed batch. The loaded ledger would lack that batch.
+    /// Whether the engine has loaded its ledger while the store was closed. Reopening the store replays the database's
+    /// write-ahead log, which may recover the failed batch. The loaded ledger would lack that batch, so the engine must
+    /// then load it again.
     has_loaded_closed_store: bool,
 }
 
 /// The state of a ledger that the engine had to build from the rows at startup, because it could not load one. Until
-/// the disk has space for it, rows are committed without it.
+/// the disk has space for the ledger, the driver commits only the rows. That loses nothing, because the next start can
+/// build the ledger from the rows again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NewLedger {
     Unsaved,
@@ -101,7 +106,8 @@ impl Storage {
         indexes: Arc<Indexes>,
         metrics: Arc<DriverMetrics>,
     ) -> std::io::Result<Self> {
-        // If the store was opened for reading only, the first probe tells callers and neighbours why.
+        // If the store was opened for reading only, the driver probes the disk at once. The error of that probe is the
+        // cause that the node reports to callers and neighbours.
         let outage = store.is_closed().then(|| Outage { next_probe: Instant::now(), failures: 0 });
         Ok(Self {
             verifier: Verifier::start(&store)?,
@@ -165,7 +171,7 @@ impl Storage {
         }
         if self.next_reload.is_none_or(|due| due <= Instant::now()) {
             self.next_reload = Some(Instant::now() + PROBE_INTERVAL);
-            // A new ledger lacks the records of the indexes.
+            // The reload may build a new ledger, which lacks the records of the indexes. So the indexes are rebuilt.
             self.indexes.restart();
             if engine.reload(&mut StoreLoader::new(&*self.store), now, outputs).is_ok() {
                 info!("the store can read its ledger of keys again");
@@ -213,8 +219,10 @@ impl Storage {
         frames
     }
 
-    /// Whether to drop a frame as if the network had lost it, because its documents could not be stored: every frame
-    /// while the store cannot be read, and frames with documents while it is closed or after two failed commits in a row.
+    /// Whether to drop a frame as if the network had lost it.
+    ///
+    /// While the store cannot even be read, the driver drops frames of all kinds. While the store is read-only, or
+    /// after two failed commits in a row, it drops only frames with documents, because it could not store those.
     pub(super) fn drops_frame(&self, input: &Input) -> bool {
         let frame = match input {
             Input::Frame { frame, .. } => Some(frame),
@@ -239,8 +247,8 @@ impl Storage {
         self.closed.is_some() && self.store.id().is_ok()
     }
 
-    /// Quarantines rows that a read found damaged, unless `pending` replaces them. The engine then asks its neighbours
-    /// for them.
+    /// Moves the rows that a read found damaged into the store's quarantine, unless `pending` replaces them. The engine
+    /// then asks its neighbours for them.
     pub(super) fn quarantine_damaged(&self, pending: &BTreeMap<Key, Write>, engine: &mut MeshEngine) {
         match self.store.quarantine_damaged(pending) {
             Ok(keys) => {
@@ -340,7 +348,8 @@ impl Storage {
         Ok(seq)
     }
 
-    /// Whether `ledger` is a new one that must stay in memory, because it would take the disk space that deletes need.
+    /// Whether `ledger` is a new one that must stay in memory for lack of disk space. A delete is a write too, so if
+    /// the ledger filled the disk, users could not free space by deleting documents.
     fn must_postpone(&mut self, ledger: &LedgerChanges) -> bool {
         if self.new_ledger == NewLedger::Saved || ledger::has_space_for(ledger.len() as u64, &*self.store) {
             return false;

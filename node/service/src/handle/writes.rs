@@ -53,7 +53,8 @@ impl NodeHandle {
             let encrypted = self.encrypt(&wanted).await?;
             let has_added_condition = encrypted.options != wanted.options;
             match self.submit(encrypted).await {
-                // Another write came after the read, and the caller did not ask for this condition: merge again.
+                // `encrypt` has added the condition that the row is unchanged, and another write has changed the row
+                // since. The caller did not ask for that condition, so the handle merges again.
                 Err(HandleError::Request(RequestError::Conflict { .. })) if has_added_condition => {}
                 result => return result,
             }
@@ -120,6 +121,7 @@ impl NodeHandle {
         let (edit, condition) = match edit {
             Edit::Put(new) => (document.put(new)?, options.condition),
             Edit::Merge { patch, limit } => document.merge(patch, *limit, options.condition)?,
+            // Encrypted documents are last-writer-wins, so concurrent increments or appends could not merge.
             Edit::Update { .. } => return Err(RequestError::Rule(RuleError::Encrypted).into()),
             Edit::Encrypt(_) | Edit::Delete => (edit.clone(), options.condition),
         };
