@@ -36,16 +36,17 @@ pub(crate) fn selector() -> String {
 /// What the PeatMesh records about an earlier certificate authority.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PreviousAuthority<'a> {
-    /// Public key in the status.
+    /// The public key of the CA's signing certificate, according to the status of the PeatMesh.
     public_key: Option<&'a str>,
     /// The UID that this mesh has adopted from an earlier PeatMesh of the same name. A PeatMesh that is restored from a
     /// backup has no status, so only this UID shows that it had a CA.
     ///
-    /// This is set only for a hub or a site, because other clusters trust its CA and would reject a new one. Any other
-    /// mesh gets a new CA if it has neither a Secret nor a public key in its status.
+    /// This is set only if the mesh is a hub or a site, because other clusters then trust the old CA and would reject a
+    /// new one. Any other mesh gets a new CA if it has neither a Secret nor a public key in its status.
     earlier_uid: Option<&'a str>,
-    /// The annotation `peat.mesh/replace-authority`: the public key or UID of the lost CA that the user allows the
-    /// operator to replace.
+    /// The annotation `peat.mesh/replace-authority`, with which the user allows the operator to replace a lost CA. Its
+    /// value must equal `public_key`, or `earlier_uid` if the status has no key. So the consent applies only to the CA
+    /// that it names.
     replaceable_key: Option<&'a str>,
 }
 
@@ -182,8 +183,11 @@ impl MeshAuthorities {
     /// CA for it, which the mesh's sites do not trust. This function brings the old CA back once its Secret exists too.
     /// The mesh keeps its UID, so that its running pods stay members.
     ///
-    /// This function replaces the CA only if the restored one is older, and sites or a hub know it. It never replaces a
-    /// CA that a site has joined or a hub has certified (`CertificateAuthority::is_superseded_by`).
+    /// `CertificateAuthority::is_superseded_by` allows the replacement only if all of these hold:
+    ///
+    /// - The restored CA is older than the current CA.
+    /// - A site or a hub knows the restored CA.
+    /// - No site has joined the mesh under the current CA, and no hub has certified the current CA.
     pub async fn adopt_restored(
         &self,
         mesh: &ValidatedMesh,
@@ -192,8 +196,8 @@ impl MeshAuthorities {
     ) -> Result<bool, SecretError> {
         let secret = AuthoritySecret { name: secret_name(other), ..secret_of(mesh) };
         let Some(stored) = secret.read(&self.secrets).await? else { return Ok(false) };
-        // The operator neither adopts nor deletes a Secret that it cannot parse. That needs no error here, because the
-        // condition `Exposed` reports that the mesh has a second Secret with a CA.
+        // The operator neither adopts nor deletes a Secret that it cannot parse. This function returns no error for it,
+        // because the status of a hub already reports a second Secret with a CA, in the condition `Exposed`.
         let Ok(restored) = secret.parse(&stored) else { return Ok(false) };
         let take_over = |own: &mut CertificateAuthority| Ok(take_over(own, &restored));
         if !self.update(mesh, Some(watched_version), take_over).await? {

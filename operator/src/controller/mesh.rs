@@ -5,7 +5,7 @@
 //! 1. **Validate.** Each PeatMesh is validated as it enters the cache (`records.rs`, `core/mesh/validate.rs`).
 //! 2. **CA.** The controller reads or creates the Secret of the mesh's CA, which signs the certificates of the nodes
 //!    (`authority/mesh.rs`).
-//! 3. **ConfigMaps.** It builds one for each namespace with members (`core/mesh/build.rs`), and applies them
+//! 3. **ConfigMaps.** It builds one for each namespace with pods of the mesh (`core/mesh/build.rs`), and applies them
 //!    (`config_maps.rs`). They tell the nodes how to reach the operator, and list *bootstrap peers*, to which a
 //!    restarted node connects before the operator answers.
 //! 4. **Observe.** It reads the pods, peers and stores of the mesh from the caches (`observation.rs`).
@@ -19,7 +19,8 @@
 //! pods. In this file, `record.uid` and `mesh.uid` are then the adopted UID, and differ from `metadata.uid`.
 //!
 //! A mesh can join a mesh in another cluster, with an invitation from that mesh. The joining mesh is then a *site*, and
-//! the other one is its *hub*.
+//! the other one is its *hub*. The controller never deletes the CA of a site or a hub, because the other cluster trusts
+//! that CA.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -103,7 +104,7 @@ struct Bootstrap {
 struct CaAndConfigMaps {
     authority: Arc<CertificateAuthority>,
     config_maps: Resources<Applied>,
-    /// The errors of the ConfigMaps that could not be written or deleted. The others are applied regardless.
+    /// One error for each ConfigMap that could not be written or deleted. The other ConfigMaps were still applied.
     refusals: Vec<ApplyError>,
 }
 
@@ -148,7 +149,8 @@ impl Reconciler for MeshController {
                 tracing::warn!(mesh = %record.key, error, "cannot parse a PeatMesh, waiting for a change");
                 Ok(Action::AwaitChange)
             }
-            // Only the status changes, so that a mistake in the spec takes nothing from the running pods.
+            // The controller writes only the status, so that a mistake in the spec changes neither the CA, nor the
+            // ConfigMaps, nor the stores.
             MeshState::Invalid(object, error) => {
                 let generation = object.metadata.generation;
                 self.write_status(object, rejected(error, generation, object.status.as_ref(), &now())).await?;
@@ -187,12 +189,14 @@ impl MeshController {
         }
     }
 
-    /// The CA and the ConfigMaps stay until the last pod has terminated, so that the mesh can still be recreated.
+    /// Cleans up after a deleted mesh, but only once its last pod has terminated. Until then the CA and the ConfigMaps
+    /// stay, so that a user can still recreate the mesh, and an Event warns of the remaining pods.
     async fn reconcile_deleted(&self, uid: &str) -> Result<(), MeshError> {
         let pods = self.context.caches.pods.by_index(uid);
         if pods.iter().all(|pod| pod.is_finished) {
             return self.clean_up(uid).await;
         }
+        // A pod that is being deleted still delays the clean-up, but the Event does not count it.
         let members = pods.iter().filter(|pod| pod.is_live()).count();
         self.report_deletion(uid, members).await
     }
@@ -206,7 +210,8 @@ impl MeshController {
         mesh: &ValidatedMesh,
     ) -> Result<Action, MeshError> {
         let Context { client, queues, .. } = &self.context;
-        // Publishes an Event for each pod that has terminated with writes that no peer may have received.
+        // Publishes an Event for each pod that has terminated before a peer confirmed all of its writes. Those writes
+        // may be lost.
         let published =
             queues.lost_writes.publish(client, (&record.uid, object), &self.metrics).await.map_err(MeshError::Event);
         // With `spec.paused`, the user stops the operator from changing the mesh's objects. Only the status is updated.
@@ -244,12 +249,14 @@ impl MeshController {
     /// and no watch would trigger that.
     fn until_a_pod_is_late(&self, observed: &Observed, now: &Time) -> Option<Duration> {
         let earliest = observed.joining.iter().filter_map(|pod| pod.time_left(now)).min()?;
-        // Computing a status reads all pods, so `status_interval` sets a minimum delay that grows with their number.
+        // Computing a status reads all pods. So the next reconciliation waits at least `status_interval`, which grows
+        // with the number of pods.
         Some(earliest.max(status_interval(&self.context.caches)))
     }
 
     /// The time until the next reconciliation if no watch triggers one. The operator watches neither StatefulSets nor
-    /// ConfigMaps, so it polls them, and most often while the stores are changing.
+    /// ConfigMaps, so that it needs no permission to list them across the cluster. It polls them instead, most often
+    /// while the stores are changing.
     fn poll_interval(&self, mesh: &ValidatedMesh, status: &PeatMeshStatus) -> Duration {
         for (kind, interval) in STORE_POLL_INTERVALS {
             if status.conditions.iter().any(|condition| condition.type_ == kind) {
@@ -259,8 +266,8 @@ impl MeshController {
         if mesh.persistence.is_some() { REPAIR_INTERVAL } else { RESYNC_INTERVAL }
     }
 
-    /// The state of the CA of a paused mesh: the one in the current status, or a failure if the Secret is missing. The
-    /// operator writes no Secret for a paused mesh, so it does not restore a deleted one.
+    /// The state of the CA of a paused mesh. This repeats the current status, unless the CA's Secret is missing. The
+    /// operator writes no Secret for a paused mesh, so it reports a failure instead of restoring the Secret.
     fn authority_of_paused(&self, record: &MeshRecord, object: &PeatMesh) -> AuthorityState {
         match last_known_authority(object) {
             AuthorityState::Ready(last_known) if self.context.caches.authority_version(&record.uid).is_none() => {
@@ -337,9 +344,9 @@ impl MeshController {
         let namespace = caches.namespace(&mesh.key.namespace);
         let spec = mesh.persistence.as_ref().map(|spec| store::in_namespace(spec, &namespace.annotations));
         let objects = spec.map(|spec| store::build(mesh, &spec, owner, &config, &limits));
-        // `site` turns on the automatic rollback of a failed upgrade of the stores (`upgrade.rs`). A site needs that if
-        // its stores serve the container image registry through which the hub delivers upgrades of Peat. The hub could
-        // not deliver a repair to such stores once they are down.
+        // The stores of a site can serve a container image registry, through which the hub delivers upgrades of Peat.
+        // If an upgrade breaks these stores, the hub cannot deliver a repair, because the registry is down too. So for
+        // such a mesh, passing `Some(Site)` turns on the automatic rollback of a failed upgrade (`upgrade.rs`).
         let site = match self.settings.operator_image.as_deref() {
             Some(operator_image) if mesh.join.is_some() && mesh.registry.is_some() => {
                 Some(Site { operator_image, has_hub: is_true(object, HUB_CONNECTED) })
@@ -357,6 +364,8 @@ impl MeshController {
     /// volumes.
     async fn report_last_copy(&self, object: &PeatMesh, mesh: &ValidatedMesh) -> Result<(), MeshError> {
         let caches = &self.context.caches;
+        // The condition `Durable` is true if the documents are on volumes. A pod's own volume counts only while that
+        // pod runs, so this reads the status from before this reconciliation.
         let was_durable = is_true(object, DURABLE);
         // `caches.directory` tracks the members of each mesh, and remembers when the last one terminated.
         let Some(emptied_at) = caches.directory.emptied_at(&mesh.uid.0, LAST_COPY_MAX_AGE) else { return Ok(()) };

@@ -18,8 +18,8 @@ use crate::settings::NodeSettings;
 
 /// Reads the state of a mesh from the caches.
 ///
-/// The conditions for durability, links, disk and memory include the stores. The counts of pods and peers leave them
-/// out, because these counts describe the pods that request a sidecar.
+/// The conditions for durability, connections to peers, disk and memory include the stores. The counts of pods and
+/// peers leave the stores out, because these counts describe the pods that request a sidecar.
 pub(super) fn observe(
     caches: &Caches,
     settings: &NodeSettings,
@@ -29,8 +29,9 @@ pub(super) fn observe(
 ) -> Observed {
     let mut known = caches.pod_peers(&mesh.uid.0);
     let pod_name = |record: &PeerRecord| name_unless_terminating(caches, record);
-    // `unlinked` has the pods that reach none of their peers. `uncovered` has the partial replicas that reach no node
-    // which has all of their documents.
+    // `OF_LINKS` names the two conditions of a PeatPeer that describe its connections. `unlinked` has the pods that
+    // reach none of their peers. `uncovered` has the partial replicas for which no connected node replicates all the
+    // documents that they need.
     let [unlinked, uncovered] = OF_LINKS.map(|condition| {
         known.iter().filter(|record| record.is_unmet(condition)).filter_map(|record| pod_name(record)).collect()
     });
@@ -39,12 +40,12 @@ pub(super) fn observe(
     let short = known.iter().filter_map(|record| Some((MemoryPressure::of(record.conditions())?, pod_name(record)?)));
     let short_of_memory = short.collect();
 
-    // From here on, only the pods of applications count.
+    // The counts of peers leave out the stores.
     known.retain(|record| !record.is_store());
     let registered = known.iter().filter(|record| record.registered_node().is_some()).count();
     let mut pods = caches.pods.by_index(&mesh.uid.0);
-    // The condition `Durable` reports whether the documents would outlast all pods. A pod's persistent volume counts
-    // for it only once the pod has joined the mesh, because the pod receives no documents before that.
+    // The condition `Durable` reports whether the documents would outlast all pods. A pod's persistent volume makes
+    // them durable only once the pod has joined the mesh, because the pod receives no documents before that.
     let has_pod_volumes = pods.iter().any(|pod| pod.has_ready_store_volume && caches.has_joined(&pod.uid));
     pods.retain(|pod| pod.is_live() && !is_store(&mesh.key, &pod.namespace, &pod.name));
     // The status counts each pod with a sidecar as a *known* peer, and as *registered* once its node has joined the

@@ -23,7 +23,7 @@ use super::upgrade::{self, Progress, Site};
 use crate::error::{api_message, is_not_found};
 use crate::reflector::Uid;
 
-/// Interval at which unchanged objects are applied again. The operator does not watch them, and somebody may delete one.
+/// Interval at which the operator applies unchanged objects again. It does not watch them, and somebody may delete one.
 pub(super) const REPAIR_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of characters of an Event that a message quotes.
 const MAX_QUOTED: usize = 400;
@@ -35,7 +35,8 @@ pub(super) struct StoreApplier {
     applied: Mutex<BTreeMap<Uid, Applied>>,
 }
 
-/// The last write of a mesh's stores. It is recorded only once they have converged, and lets `apply` skip equal writes.
+/// The objects that the operator last applied for a mesh's stores, so that `apply` can skip equal ones. While the mesh
+/// has stores, they are recorded only once `has_converged` is true and no upgrade is under way.
 struct Applied {
     objects: Option<StoreObjects>,
     /// The stores as they were observed, with the result of the write.
@@ -60,10 +61,11 @@ impl StoreApplier {
     }
 
     /// Takes the next step from the observed `stores` towards the desired `objects`. If `objects` is `None`, deletes
-    /// the mesh's StatefulSet and the objects that belong to it. Claims with data are never deleted.
+    /// the mesh's StatefulSet and the objects that belong to it. The stores then stop without a handover, but their
+    /// data stays, because the operator never deletes a claim with data.
     ///
     /// `site` is set if the mesh is a site whose stores serve its image registry. `upgrade::guard` then decides when
-    /// the stores get a new image, and rolls it back if they fail.
+    /// the stores get a new image, and returns to the previous image if the stores fail with the new one.
     pub(super) async fn apply(
         &self,
         mesh: &ValidatedMesh,
@@ -86,9 +88,9 @@ impl StoreApplier {
                 (Written::default(), false)
             }
         };
-        // Deletes the DaemonSet that `upgrade::guard` creates, unless the stores serve a site's image registry. Such
-        // stores serve their own image, so the kubelet cannot pull it while they are down. The DaemonSet's pods use
-        // Peat's images, which keeps the kubelet from garbage-collecting them.
+        // Stores that serve a site's image registry also serve their own image, so the kubelet cannot pull that image
+        // while they are down. For such stores, `upgrade::guard` creates a DaemonSet whose pods use Peat's images, so
+        // that the kubelet does not garbage-collect these images. Any other mesh needs no such DaemonSet.
         if site.is_none() || objects.is_none() {
             write::<DaemonSet>(client, mesh, &held_images::name(&mesh.key.name), None).await?;
         }

@@ -44,7 +44,7 @@ pub struct Webhook {
     pub settings: NodeSettings,
     /// Metrics of the operator.
     pub metrics: Arc<Metrics>,
-    /// Whether the caches are synced.
+    /// The parts of the operator that are still starting, such as caches that are not filled yet.
     pub readiness: Readiness,
 }
 
@@ -120,7 +120,7 @@ async fn inject(webhook: &Webhook, pod: &Pod, namespace: &str) -> Injection {
 /// Whether the decision could change with a PeatMesh or a namespace label that the watches have yet to deliver.
 fn may_be_stale(request: &InjectRequest<'_>, injection: &Injection) -> bool {
     // A pod that is restored from a backup already has a sidecar, and its PeatMesh may be restored at the same time.
-    // The webhook needs that mesh to decide whether to replace the sidecar.
+    // The webhook needs that mesh to detect a sidecar that was built for an earlier mesh, which it must replace.
     if has_sidecar_without_mesh(request) {
         return true;
     }

@@ -1,6 +1,7 @@
 //! Fits the resources of the sidecar into the LimitRanges and ResourceQuotas of a namespace.
 //!
-//! The API server checks them after the webhook, and would refuse the whole pod.
+//! The API server checks LimitRanges and quotas after the webhook has run. It would refuse the whole pod if the sidecar
+//! violated one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +28,10 @@ pub struct Limits {
     /// terminated.
     ///
     /// The webhook passes false. In a rollout, it is better that the quota delays a pod than that the pod starts
-    /// without its sidecar. The controller that replaces pods without a sidecar passes true, to check that the
-    /// replacement fits before it evicts a pod.
+    /// without its sidecar.
+    ///
+    /// `pod_replacer.rs` passes true. That controller evicts pods that lack their sidecar, so that they are recreated
+    /// with one. Before an eviction, it checks that the new pod will fit.
     pub must_fit_now: bool,
 }
 
@@ -62,6 +65,7 @@ impl Quota {
         self.scopes.iter().all(|scope| match scope.scope_name.as_str() {
             "Terminating" => pod.active_deadline_seconds.is_some(),
             "NotTerminating" => pod.active_deadline_seconds.is_none(),
+            // The scope `VolumeAttributesClass` matches only PersistentVolumeClaims.
             "BestEffort" | "VolumeAttributesClass" => false,
             "PriorityClass" => {
                 let class = pod.priority_class_name.as_ref().filter(|class| !class.is_empty());
@@ -73,6 +77,7 @@ impl Quota {
                 }
             }
             "CrossNamespacePodAffinity" => has_cross_namespace_affinity(pod),
+            // `NotBestEffort` matches, and an unknown scope is assumed to match.
             _ => true,
         })
     }
@@ -105,11 +110,12 @@ enum Field {
     Limit,
 }
 
-/// The thresholds with which the sidecar's request and limit of one resource are fitted.
+/// How far the operator may lower the sidecar's request and limit of one resource.
 struct Thresholds {
-    /// The lowest limit under which the node can still do useful work.
+    /// The lowest limit under which the sidecar can still do useful work.
     min_useful: Amount,
-    /// The limit to use when a quota is tight. It is enough for most meshes, and leaves the rest to the applications.
+    /// The sidecar's limit if little of a quota is left. It is enough for most meshes, and leaves the rest of the quota
+    /// to the applications.
     reduced_limit: Amount,
     /// The lowest request, and the unit to which results are rounded.
     step: Amount,
@@ -194,7 +200,10 @@ impl Limits {
     }
 
     /// Adjusts the sidecar's request and limit of the resource `name` to the LimitRanges and quotas, and returns both.
-    /// Returns `None` if the namespace allows no values with which the node can run.
+    /// Returns `None` if the namespace allows no values with which the sidecar can run.
+    ///
+    /// This fills in missing values, and raises both to the minimum of the LimitRanges. It then caps the limit, meets
+    /// the maximum ratio of limit to request, and caps the request. Last, it checks that the result is enough to run.
     fn fit_one(
         &self,
         name: &str,
@@ -226,8 +235,8 @@ impl Limits {
         let mut limit = wanted_limit.map(|wanted| cap(wanted, self.maximum(name, Field::Limit, wanted, min, pod)));
         let mut request = cap(request.max(min), limit);
         if let (Some(ratio), Some(limit)) = (ratio, &mut limit) {
-            // To meet the maximum ratio, lower the limit first, but not below `reduced_limit`. Only then raise the request,
-            // because a higher request reserves more of the Kubernetes node.
+            // To meet the maximum ratio, lower the limit first, but not below `reduced_limit`. Only then raise the
+            // request, because a higher request reserves more of the Kubernetes node.
             *limit = (*limit).min(request.times(ratio, step).max(reduced_limit).max(request));
             request = request.max(limit.divided_by(ratio, step)).min(*limit);
         }
@@ -240,7 +249,7 @@ impl Limits {
         }
 
         // A limit below `min_useful` is accepted only if the mesh or the pod has asked for so little. A low request
-        // does not restrict what the node can use, so the request may be as low as `step`.
+        // does not restrict what the sidecar can use, so the request may be as low as `step`.
         let is_limit_enough = match (limit, wanted_limit) {
             (Some(limit), Some(wanted)) => limit >= min_useful.min(wanted).max(min),
             _ => true,
@@ -254,8 +263,8 @@ impl Limits {
         self.ranges.iter().filter(move |item| item.type_ == kind)
     }
 
-    /// Whether the API server refuses a container without this value. A quota for CPU or memory demands it, and so does a
-    /// maximum for the pod.
+    /// Whether the API server refuses a container without this value. A quota for CPU or memory demands it, and so does
+    /// a maximum for the pod.
     fn is_demanded(&self, name: &str, field: Field, pod: &PodSpec) -> bool {
         let has_quota = ["cpu", "memory"].contains(&name) && self.quotas_of(name, field, pod).next().is_some();
         has_quota || self.ranges_of("Pod").any(|item| amount(&item.max, name).is_some())
@@ -277,14 +286,16 @@ impl Limits {
     /// LimitRanges.
     fn maximum(&self, name: &str, field: Field, wanted: Amount, min: Amount, pod: &PodSpec) -> Option<Amount> {
         let Thresholds { min_useful, reduced_limit, step } = Thresholds::of(name);
-        // `lowest` is the least with which the sidecar can run. `others` is the amount of the pod's other containers.
+        // `lowest` is the lowest value that both the sidecar and the LimitRanges accept. `others` is the request or
+        // limit of the pod without the sidecar.
         let lowest = if field == Field::Limit { min_useful.max(min) } else { step.max(min) };
         let others = effective_amount(pod, name, field);
         let of_container = self.ranges_of("Container").filter_map(|item| amount(&item.max, name));
         let of_pod = self.ranges_of("Pod").filter_map(|item| Some(amount(&item.max, name)? - others));
-        // `ample` is how much of a quota must be unused for the sidecar to get `wanted`. With less, the sidecar gets at
-        // most `reduced_limit`. Normally `ample` equals `wanted`. For the CPU limit it is ten times as much, because a
-        // lower CPU limit only slows the node down, and lets more pods fit into the quota.
+        // The sidecar gets `wanted` only if a quota has at least the amount `ample` left. Otherwise it gets at most
+        // `reduced_limit`. For most values, it is enough that `wanted` fits. For the CPU limit, ten times `wanted` must
+        // be left. The sidecar gives up CPU that early because it only becomes slower, and more pods then fit the
+        // quota.
         let is_shared = name == "cpu" && field == Field::Limit;
         let ample = if is_shared { wanted.times(Amount::milli(10_000), step) } else { wanted };
         let of_quotas = self.quotas_of(name, field, pod).map(|(hard, used)| match hard - used - others {

@@ -1,6 +1,6 @@
 //! Sidecar injection: the decision of the mutating admission webhook, as a pure function.
 //!
-//! [`mutate`] takes a pod that is being created, and returns a JSON patch and warnings:
+//! The webhook calls `mutate_within` with a pod that is being created, and gets a JSON patch and warnings:
 //!
 //! 1. [`selection`] finds the mesh that the pod or its namespace requests.
 //! 2. [`overrides`] reads the annotations that configure the sidecar.
@@ -14,6 +14,8 @@
 //!
 //! The sidecar runs a Peat *node*, which keeps its documents in a local database. By default that database is deleted
 //! with the pod. To keep it, a pod names one of its persistent volumes in the annotation `peat.mesh/store-volume`.
+//! Despite that name, such a pod is not one of the mesh's *stores*, the pods that the operator itself runs to keep the
+//! documents on volumes.
 
 mod compatibility;
 mod error;
@@ -74,7 +76,8 @@ pub struct InjectConfig {
     /// Whether all pods of the cluster have an IPv6 address. If so, the sidecar listens on IPv6 too, because a pod may
     /// have no IPv4 address.
     pub has_ipv6: bool,
-    /// The web proxy of the cluster, for stores whose mesh names none.
+    /// The web proxy of the cluster. Only stores use it, and only if their mesh joins a mesh in another cluster and
+    /// sets no proxy of its own.
     pub proxy: Option<peat_crds::mesh::federation::ProxySpec>,
 }
 
@@ -193,14 +196,16 @@ pub fn mutate_within(request: &InjectRequest<'_>, limits: &Limits) -> Injection 
             Some(_) => return Injection::Skipped(SkipReason::AlreadyInjected),
             None => inject_sidecar(request, annotations, mesh, limits),
         },
-        // A copied or restored pod keeps the sidecar that it has, because a restore may create its mesh later.
+        // No mesh could be selected, but the pod already has a sidecar, because it was copied or restored from a
+        // backup. The pod keeps that sidecar, because a restore may create the PeatMesh after the pod.
         MeshSelection::Failed(_) if compatibility::injected_mesh_id(request.pod).is_some() => {
             return Injection::Skipped(SkipReason::AlreadyInjected);
         }
         MeshSelection::Failed(error) => Err(error),
     };
     result.unwrap_or_else(|error| {
-        // Nobody sees the warning for a pod that a controller creates, so the pod also gets the reason as an annotation.
+        // Nobody sees the warning for a pod that a controller creates, so the pod also gets the reason as an
+        // annotation.
         let patch = patch::set_annotation(request.pod, annotation::STATUS, &error.to_string());
         Injection::Failed { is_refused: must_refuse(&error, request), error, patch }
     })
@@ -282,8 +287,9 @@ fn replace_sidecar(
     Ok(injection)
 }
 
-/// Adds the label and the annotation of a member to a copy of an injected pod, so that the copy can join the mesh.
-/// `kubectl debug --copy-to` copies the sidecar, but drops labels and annotations.
+/// Adds the label `peat.mesh/mesh-uid` and the annotation `peat.mesh/injected` to a copy of an injected pod.
+/// `kubectl debug --copy-to` copies the sidecar, but drops labels and annotations. The operator finds a pod's mesh by
+/// that label, so the copy could not join without it.
 fn mark_copy(
     request: &InjectRequest<'_>,
     annotations: &BTreeMap<String, String>,
@@ -335,8 +341,10 @@ fn settings_of(request: &InjectRequest<'_>, template: &SidecarTemplate<'_>) -> P
     let name = request.pod.metadata.name.as_deref().unwrap_or_default();
     let account = spec.and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
     // The mesh's `spec.podRights` can restrict which documents a pod may read and write. If it does, the node must
-    // delay API calls until it has received its rights, or it could accept a forbidden write. `restriction` uses `name`
-    // only to recognize the mesh's stores, which are never restricted. Their names are never generated.
+    // delay API calls until it has received its rights, or it could accept a forbidden write.
+    //
+    // An empty `name` does no harm here. `restriction` needs the name only to exempt the mesh's stores, and a store
+    // never has a generated name.
     settings.is_restricted = template.mesh().pod_rights.restriction(request.namespace.name, account, name).is_some();
 
     // On the volume that `peat.mesh/store-volume` names, the database's directory is named after the pod. So only a
@@ -350,7 +358,8 @@ fn settings_of(request: &InjectRequest<'_>, template: &SidecarTemplate<'_>) -> P
     settings
 }
 
-/// A warning for each of the `usual` limits that has another value in `fitted`.
+/// Returns a warning for each limit that was changed to fit a LimitRange or a quota. `usual` has the limits from before
+/// that change.
 fn changed_limits(usual: &BTreeMap<String, Quantity>, fitted: &ResourceRequirements) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, limit) in fitted.limits.iter().flatten() {

@@ -28,7 +28,8 @@ pub(super) struct Overrides {
     pub(super) resources: ResourceRequirements,
     /// Additional environment variables. Each overrides a variable of the same name that the mesh sets.
     pub(super) env: Vec<EnvVar>,
-    /// Seconds for which applications wait for the first sync.
+    /// How many seconds a new Peat node may wait for the mesh's existing documents (its *first sync*) before it serves
+    /// the API. The pod's other containers start only after that wait.
     pub(super) first_sync_timeout: u64,
     /// The collections, or partitions of collections, that the Peat node replicates as a partial replica. Each entry is
     /// `COLLECTION` or `COLLECTION:PARTITION`. A document's partition is its ID up to the first colon. If the list is
@@ -47,6 +48,7 @@ impl Overrides {
         Ok(Self {
             image: reader.parse(annotation::IMAGE, "an image reference", text(image::is_reference))?,
             log_level: reader.parse(annotation::LOG_LEVEL, "error, warn, info, debug or trace", text(is_log_filter))?,
+            // 11205 is the port on which the sidecar serves health and metrics.
             api_port: reader.parse(
                 annotation::API_PORT,
                 "\"0\", or a port from 1024 to 65535 except 11205",
@@ -69,7 +71,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// `parse` returns `None` for an invalid value. `expected` describes valid ones.
+    /// Reads one annotation, and returns `Ok(None)` if the pod does not have it. If the closure `parse` returns `None`,
+    /// the value is invalid, and the error quotes `expected` as the description of valid values.
     fn parse<T>(
         &self,
         annotation: &'static str,
@@ -123,9 +126,9 @@ impl Reader<'_> {
         Ok(merged)
     }
 
-    /// The documents that the pod's node replicates: those that the annotation `peat.mesh/hold` lists, or else those of
-    /// the mesh's `spec.sidecar.hold`. The annotation can only narrow the mesh's list. That list also applies to the
-    /// mesh's stores and its other pods, so none of them could send this node any other documents.
+    /// The collections and partitions that the pod's Peat node replicates: those in the annotation `peat.mesh/hold`, or
+    /// else those in the mesh's `spec.sidecar.hold`. The annotation can only narrow the mesh's list. That list also
+    /// applies to the mesh's stores and its other pods, so none of them could send this node any other documents.
     fn hold(&self) -> Result<Vec<String>, InjectError> {
         let of_mesh = &self.mesh.sidecar.hold;
         let all = hold::entries(of_mesh.iter().map(String::as_str)).unwrap_or_default();
@@ -151,8 +154,8 @@ impl Reader<'_> {
         if let Some((name, _)) = vars.iter().find(|(name, _)| !settings.overrides.env.iter().any(|n| n == name)) {
             return Err(invalid(name, "the mesh does not allow it in spec.sidecar.podOverrides.env".to_owned()));
         }
-        // If a variable names a file, `node_flags::check` rejects a path at which the sidecar cannot have one. If the
-        // pod overrides the sidecar's image, the operator cannot know its files, and accepts any path.
+        // Some variables have the path of a file. `node_flags::check` rejects such a path if it is outside the
+        // sidecar's volumes. But a custom image may contain any file, so with such an image every path is accepted.
         let has_own_image = self.annotations.contains_key(annotation::IMAGE);
         let all = [&settings.variables()[..], &vars[..]].concat();
         node_flags::check(&all, |path| has_own_image || settings.may_have_file(path))
@@ -180,7 +183,7 @@ fn is_log_filter(text: &str) -> bool {
         && node_flags::log_filter(text).is_ok()
 }
 
-/// Parses a request or a limit. Returns `None` if it is malformed, below `min`, or above the `max` that the mesh allows.
+/// Parses a request or a limit. Returns `None` if it is malformed, below `min`, or above the mesh's `max`.
 fn parse_amount(text: &str, min: Amount, max: Option<Amount>) -> Option<Amount> {
     let amount = Amount::parse(&Quantity(text.trim().to_owned()))?;
     (amount >= min && max.is_none_or(|max| amount <= max)).then_some(amount)

@@ -29,7 +29,7 @@ pub(super) fn mark(pod: &Pod, template: &SidecarTemplate<'_>) -> Patch {
     Patch(ops)
 }
 
-/// Marks the pod, and adds the sidecar as the first init container, and its volumes.
+/// Adds the sidecar as the first init container, with the volumes that it needs. Also marks the pod, as `mark` does.
 pub(super) fn add_sidecar(
     pod: &Pod,
     template: &SidecarTemplate<'_>,
@@ -57,8 +57,9 @@ pub(super) fn add_sidecar(
     ops.extend(template.volumes().into_iter().map(|volume| add(&["spec", "volumes", "-"], json!(volume))));
     ops.extend(add_pull_secrets(spec, &template.mesh().sidecar.pull_secrets));
     if settings.is_api_port_taken || template.api_port().is_none() {
-        // The socket is the only way to the API. A pod template cannot mount it itself: the API server rejects a
-        // template that mounts a volume it does not define.
+        // Without a TCP port, containers reach the Peat API only through its Unix socket. Users cannot write that mount
+        // into their pod template: only injection adds the socket's volume, and Kubernetes rejects a template that
+        // mounts an undefined volume.
         for (index, container) in spec.into_iter().flat_map(|spec| &spec.containers).enumerate() {
             ops.extend(mount_socket("containers", index, container));
         }

@@ -21,8 +21,9 @@ pub(super) struct PodSettings {
     /// A container declares the mesh's UDP port, or the pod uses the host network. The sidecar then accepts QUIC at an
     /// ephemeral port.
     pub(super) is_mesh_port_taken: bool,
-    /// `terminationGracePeriodSeconds`, which bounds how long a stopping node waits for a peer to store its documents.
-    /// `None` for the default, which the node assumes anyway, and for 0, which the node does not accept.
+    /// The pod's `terminationGracePeriodSeconds`. When the pod stops, the Peat node waits at most this long until a
+    /// peer has stored the node's documents. `None` for the default, which the node assumes anyway, and for 0, which
+    /// the node does not accept.
     pub(super) grace_period: Option<i64>,
     /// The ids with which the application runs.
     pub(super) ids: UserIds,
@@ -31,7 +32,7 @@ pub(super) struct PodSettings {
     /// A container limits its ephemeral storage. The kubelet then evicts the pod if its disk usage exceeds the sum of
     /// its containers' limits. The sidecar's database counts as usage, so the sidecar needs a limit too.
     pub(super) limits_disk: bool,
-    /// The sidecar's limit of ephemeral storage, once it has been fitted to the LimitRanges and quotas of the namespace.
+    /// The sidecar's limit of ephemeral storage, once it has been fitted to the namespace's LimitRanges and quotas.
     pub(super) fitted_disk_limit: Option<Amount>,
     /// The node's data outlives the pod. That holds for the mesh's stores, and for a pod with a stable name that sets
     /// `peat.mesh/store-volume`.
@@ -110,11 +111,11 @@ impl UserIds {
     /// The ids of the first container that runs as a user other than root, because the sidecar never runs as root. If
     /// no container has a user id, this returns no ids.
     ///
-    /// If the only user id is 0, this returns it, and `sidecar.rs` then gives the sidecar a fixed user other than root.
-    /// A sidecar without ids could inherit root from the pod's security context.
+    /// If the only user id is 0, this returns 0, so that `sidecar.rs` gives the sidecar a fixed user other than root.
+    /// If this returned no ids instead, the sidecar could inherit root from the pod's security context.
     ///
-    /// The security context of the pod is not enough: OpenShift assigns ids from the namespace's range to each
-    /// container before it calls webhooks.
+    /// This reads the security context of each container as well as the pod's, because OpenShift assigns ids from the
+    /// namespace's range to each container before it calls webhooks.
     fn of(spec: &PodSpec) -> Self {
         let of_pod = spec.security_context.as_ref();
         let ids = spec.containers.iter().map(|container| {
@@ -157,6 +158,7 @@ fn dns_advice(spec: &PodSpec, host_network: bool) -> Option<&'static str> {
     let searches = spec.dns_config.as_ref().and_then(|config| config.searches.as_ref());
     match (spec.dns_policy.as_deref(), host_network) {
         (Some("ClusterFirstWithHostNet"), _) | (Some("ClusterFirst") | None, false) => None,
+        // This function does not know the cluster's domain, so it assumes that the pod's search domains include it.
         (Some("None"), _) if searches.is_some_and(|domains| !domains.is_empty()) => None,
         (Some("None"), _) => Some("the cluster's domain in dnsConfig.searches"),
         (_, true) => Some("dnsPolicy: ClusterFirstWithHostNet"),

@@ -37,7 +37,8 @@ pub enum MeshSelection<'a> {
     OptedOut,
     /// The pod requests this mesh and may join it.
     Mesh(&'a ValidatedMesh),
-    /// The pod requests a mesh that does not exist or does not admit it.
+    /// The request is malformed or ambiguous, or the mesh is missing, is invalid, or does not admit the pod's
+    /// namespace.
     Failed(InjectError),
 }
 
@@ -61,7 +62,8 @@ pub fn select_mesh<'a>(
     }
 }
 
-/// The annotation of the pod, unless that leaves the choice to its namespace.
+/// The value of `peat.mesh/inject` that applies to a pod. If the pod's annotation is missing or `true`, the namespace's
+/// annotation applies. If that is missing too, the value is `true`.
 fn deciding_value<'a>(of_pod: Option<&'a String>, namespace: NamespaceView<'a>) -> &'a str {
     match of_pod.map(|value| value.trim()) {
         None | Some("true") => namespace.annotations.get(annotation::INJECT).map_or("true", |value| value.trim()),

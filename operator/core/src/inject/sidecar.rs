@@ -77,8 +77,9 @@ impl<'a> SidecarTemplate<'a> {
 
     /// The container and the volumes for a store of the mesh, which runs as `user`.
     ///
-    /// A store keeps the data for the other pods. So it does not wait for a first sync. If the mesh lets applications
-    /// share files in addition to documents, a store keeps all such files that fit on its volume.
+    /// A store has no application that needs the mesh's documents when it starts, so its node serves the API without
+    /// waiting for them. If the mesh lets applications share files in addition to documents, a store keeps all such
+    /// files that fit on its volume.
     pub(crate) fn for_store(
         mesh: &'a ValidatedMesh,
         config: &'a InjectConfig,
@@ -117,8 +118,9 @@ impl<'a> SidecarTemplate<'a> {
     /// Hash of the template, 16 hexadecimal digits, for the annotation `peat.mesh/injected`. It changes when a
     /// recreated pod would get another sidecar.
     ///
-    /// It leaves out the URL and CA of the membership server, because running nodes read new values from the mesh's
-    /// ConfigMap. It also leaves out [`PodSettings`], so that the metadata of a pod is enough to compute it.
+    /// The hash leaves out the URL and CA of the membership server, because running nodes read new values from the
+    /// mesh's ConfigMap. It also leaves out [`PodSettings`], which come from the pod's spec. `pod_status.rs` must
+    /// compute the same hash for existing pods, and has only their metadata.
     pub(super) fn hash(&self) -> String {
         let mut container = self.container(&PodSettings::default());
         let from_config_map = [env::MEMBERSHIP_URL, env::MEMBERSHIP_CA];
@@ -192,7 +194,8 @@ impl<'a> SidecarTemplate<'a> {
             pod_field(env::POD_UID, "metadata.uid"),
             pod_field(env::POD_IP, "status.podIP"),
             pod_field(env::NODE_NAME, "spec.nodeName"),
-            // The mesh ID is `spec.meshID` if that is set, and otherwise the mesh's UID.
+            // The mesh ID is part of the name in each node's certificate. It is the mesh's UID, unless the user has set
+            // `spec.meshID` because another system relies on these names.
             value(env::MESH_ID, &mesh.id),
             value(env::MESH_NAME, &mesh.key.to_string()),
             value(env::MEMBERSHIP_URL, &config.membership_url),
@@ -231,8 +234,8 @@ impl<'a> SidecarTemplate<'a> {
         }
         vars.extend(mesh.sidecar.env.iter().chain(&overrides.env).cloned());
         // Only a database in an `emptyDir` counts towards the disk usage at which the kubelet evicts the pod. A
-        // database on a persistent volume therefore gets no limit here. For stores, the operator writes the size of the
-        // volume into the mesh's ConfigMap, where it can change without a restart.
+        // database on a persistent volume therefore gets no limit here. A store reads the size of its volume from
+        // another entry of the mesh's ConfigMap, which the operator can change without restarting the store.
         if self.store_volume().is_none() && !settings.keeps_data {
             self.limit_disk(&mut vars, settings.fitted_disk_limit);
         }
@@ -262,9 +265,9 @@ impl<'a> SidecarTemplate<'a> {
         else {
             return;
         };
-        // A custom image may be of an earlier release, which ignores `DISK_LIMIT`. Such a node can limit only the space
-        // for the files that applications share through the mesh. These files then get half of the limit (500
-        // thousandths), which leaves the rest to the database.
+        // A custom image may be an earlier release of the node, which ignores `DISK_LIMIT`. Such a release still obeys
+        // `FILES_MAX_BYTES`, the limit for the files that applications share through the mesh. So if the node stores
+        // such files, they get half of the limit (500 thousandths), and the database can use the other half.
         let may_be_earlier = self.image != self.config.image && has_files(vars);
         let mut shares = vec![(env::DISK_LIMIT, 1000)];
         if may_be_earlier {
@@ -390,9 +393,9 @@ fn security_context(ids: UserIds) -> SecurityContext {
     }
 }
 
-/// The command of both probes. It succeeds if the node has opened its database and serves the API, even without peers.
-/// A partial replica refuses to list a collection that it does not replicate. So the command lists `PROBED_COLLECTION`,
-/// which every node replicates.
+/// The command of the startup probe and the liveness probe. It succeeds if the node has opened its database and serves
+/// the API, even without peers. A partial replica refuses to list a collection that it does not replicate. So the
+/// command lists `PROBED_COLLECTION`, which every node replicates.
 ///
 /// The probes run a command instead of connecting to a port, because service meshes redirect connections to a proxy.
 /// That proxy starts after the sidecar and may demand mutual TLS. The command exists in every release of the node, so
@@ -427,6 +430,9 @@ fn startup_probe(first_sync_timeout: u64) -> Probe {
 }
 
 /// Makes requests and limits equal, so that the pod keeps the QoS class Guaranteed.
+///
+/// Each request is raised to its limit. Only the CPU limit is lowered first, towards `GUARANTEED_CPU`, because less CPU
+/// only slows the sidecar down.
 fn guaranteed(resources: &ResourceRequirements) -> ResourceRequirements {
     let mut even = resources.clone();
     let requests = even.requests.get_or_insert_default();
@@ -443,6 +449,7 @@ fn guaranteed(resources: &ResourceRequirements) -> ResourceRequirements {
     even
 }
 
+/// An `emptyDir` in memory. Its files, such as the private key, are not written to the disk of the Kubernetes node.
 fn memory_volume(name: &str) -> Volume {
     let source =
         EmptyDirVolumeSource { medium: Some("Memory".into()), size_limit: Some(Quantity(MEMORY_VOLUME_SIZE.into())) };

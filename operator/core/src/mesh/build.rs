@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use super::{ConfigMapContent, ValidatedMesh, config_map::config_map};
 use crate::resources::{Prepared, Resources};
 
-/// Builds the ConfigMaps of `mesh`: one in its own namespace, and one in each of `namespaces`, where its pods run.
+/// Builds the ConfigMaps of `mesh`: one in its own namespace, and one in each of `namespaces`, where its pods run. Its
+/// own namespace gets one even without pods, so that the first pod or store there already finds it.
 pub fn build(mesh: &ValidatedMesh, namespaces: &BTreeSet<String>, content: &ConfigMapContent) -> Resources<Prepared> {
     let mut namespaces: BTreeSet<&str> = namespaces.iter().map(String::as_str).collect();
     namespaces.insert(&mesh.key.namespace);

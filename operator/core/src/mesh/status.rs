@@ -32,7 +32,7 @@ const MAX_NAMED: usize = 3;
 pub enum AuthorityState {
     /// Not created yet.
     Pending,
-    /// In use, with at most 4 certificates, the signing one first.
+    /// In use. A CA has several certificates while its key is being rotated, at most 4. The signing one is first.
     Ready(Vec<AuthorityCertificate>),
     /// It could not be created or read.
     Failed {
@@ -72,7 +72,8 @@ pub struct Observed {
     pub joining: Vec<JoiningPod>,
     /// `namespace/name` of the pods that have joined and reach none of their peers.
     pub unlinked: Vec<String>,
-    /// `namespace/name` of the partial replicas that reach no node which has all of their documents.
+    /// `namespace/name` of the partial replicas for which no connected node replicates all the documents that they
+    /// need.
     pub uncovered: Vec<String>,
     /// The pods that are short of disk space: the severity, and `namespace/name`.
     pub short_of_disk: Vec<(DiskPressure, String)>,
@@ -114,6 +115,7 @@ pub fn status(
         has_pod_volumes,
         sidecar_image,
     } = observed;
+    // The order matters: the summary shows the message of the first condition that reports a problem.
     let mut conditions = vec![
         accepted(mesh, applied),
         authority_ready(&authority),
@@ -129,9 +131,10 @@ pub fn status(
     conditions.extend(config_maps_applied(&refused_config_maps));
     conditions.push(durable(&stores, has_pod_volumes));
     let mut old = old.to_vec();
-    // While the stores differ from the spec, `progress` reports `Reconciling`. If a fault outlasts a timeout, it
-    // reports `Stalled`. That timeout counts from the transition time of the old condition. A changed spec should get
-    // the whole timeout, so the condition of an earlier generation is dropped.
+    // `progress` reports the condition `Reconciling` while the stores differ from the spec, and `Stalled` once a fault
+    // has outlasted a timeout. It measures that time from the transition time of the old condition.
+    //
+    // A changed spec must restart the timeout, so this drops an old condition of an earlier generation.
     old.retain(|c| !is_progress(&c.type_) || c.observed_generation == mesh.generation);
     let progress = match &mesh.sidecar_error {
         Some(error) => Some(NewCondition::met(condition::STALLED, error.category(), error.to_string())),
@@ -388,6 +391,7 @@ fn is_unmet(condition: &NewCondition) -> bool {
     condition.status != ConditionStatus::True && condition.reason != NOT_CONFIGURED
 }
 
+/// The short form of the status. Its message is that of the first condition that reports a problem or progress.
 fn summary(conditions: &[NewCondition], pods: PodCounts, peers: PeerCounts) -> MeshSummary {
     let ready = conditions.iter().find(|c| c.kind == condition::READY).filter(|c| is_unmet(c));
     MeshSummary {

@@ -2,8 +2,9 @@
 //! that has a copy of some document.
 //!
 //! A *surplus* store has an ordinal of `spec.persistence.replicas` or higher, so a scale-down removes it. Before that,
-//! it must *hand over*: report that other volumes have all its data. It also needs a *successor*, which is another
-//! store that is healthy and not surplus.
+//! it must *hand over*: report that other volumes have all its data. That report also counts a copy in another cluster,
+//! at the hub that this mesh has joined. So the store also needs a *successor* in this cluster: another store that is
+//! healthy and not surplus.
 //!
 //! Kubernetes keeps a deleted claim for as long as a pod uses it. So a store whose claim `is_deleted` still has its
 //! data, and loses it when the pod is gone.
@@ -15,7 +16,8 @@ use super::stores::{Handover, StoreClaim, StoreSet, Stores};
 /// The next change that brings the running stores closer to `spec.persistence`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StorePlan {
-    /// The number of pods. It is above the spec while a surplus store has data that the others lack.
+    /// The replica count of the StatefulSet. It exceeds `spec.persistence.replicas` while a surplus store cannot be
+    /// removed yet.
     pub replicas: i32,
     /// The partition of the rolling update: pods with lower ordinals are not restarted. It protects a store whose claim
     /// is being deleted, because Kubernetes completes that deletion as soon as the pod is gone.
@@ -49,7 +51,7 @@ impl Stores {
         let mut stale_claims = Vec::new();
         let mut claims_to_expand = Vec::new();
         for (ordinal, claim) in self.claims.iter().filter(|(_, claim)| !claim.is_deleted) {
-            // The operator never deletes a claim that may have data.
+            // The operator never deletes a claim that may have data, which is one with a volume or a data source.
             if may_delete_claims && !claim.may_have_data && is_stale(claim, spec, template) {
                 stale_claims.push(claim.clone());
             }
@@ -94,7 +96,7 @@ impl Stores {
             // The store has reported that all its data is on other volumes.
             Some(pod) if pod.handover == Handover::Done => self.has_successor(ordinal),
             // A store of an earlier release cannot report a handover, so waiting for one would block the scale-down for
-            // ever. It may be removed only while its claim stays, because the claim keeps its data.
+            // ever. Such a store may be removed only while its claim stays, because the claim keeps its data.
             Some(pod) if pod.handover == Handover::Unsupported => {
                 !self.is_claim_deleted(ordinal) && self.has_successor(ordinal)
             }
@@ -124,7 +126,8 @@ impl Stores {
     }
 }
 
-/// Whether a claim without data must be created again to fit `spec`. `template`: that of the present StatefulSet.
+/// Whether a claim without data must be recreated to fit `spec`. Such a claim is not bound, so Kubernetes cannot resize
+/// it, and its storage class is immutable. `template` is the claim template of the current StatefulSet.
 fn is_stale(claim: &StoreClaim, spec: &PersistenceSpec, template: Option<&StoreClaim>) -> bool {
     let has_size_changed = template.is_some_and(|template| template.compare_size(spec).is_ne());
     // A claim that is larger than the spec is normally good enough. But if the template differs from the spec, the user

@@ -128,8 +128,8 @@ pub struct ValidatedMesh {
     pub generation: Option<i64>,
     /// Settings of the sidecar.
     pub sidecar: SidecarSettings,
-    /// Why new pods cannot get the sidecar. This error does not make the whole mesh invalid, so that running nodes stay
-    /// members.
+    /// Why new pods cannot get the sidecar. This error does not make the whole mesh invalid, because the operator
+    /// renews no certificates for an invalid mesh. A wrong sidecar setting must not disconnect the running nodes.
     pub sidecar_error: Option<ValidateError>,
     /// The stores, if the mesh has any.
     pub persistence: Option<PersistenceSpec>,
@@ -137,7 +137,7 @@ pub struct ValidatedMesh {
     pub expose: Option<ExposeSpec>,
     /// The hub that this mesh joins as a site.
     pub join: Option<JoinSpec>,
-    /// The collections that leave and enter the cluster.
+    /// Restricts the collections whose documents the mesh sends to, and accepts from, its hub or its sites.
     pub exchange: ExchangeSpec,
     /// The container image registry that the mesh's stores serve.
     pub registry: Option<peat_crds::mesh::RegistrySpec>,
@@ -147,16 +147,19 @@ pub struct ValidatedMesh {
     pub is_production: bool,
     /// Lifetime of the certificates of sites.
     pub site_certificate_ttl: Duration,
-    /// The annotation `peat.mesh/rotate-authority`: the public key of the CA that the user asks the operator to rotate.
+    /// The annotation `peat.mesh/rotate-authority`, with which a user requests a new key for the mesh's certificate
+    /// authority (CA). Its value is the CA's newest public key, so the request no longer applies after one rotation.
     pub rotate_authority: Option<String>,
     /// Namespaces whose pods may join.
     pub namespaces: AdmittedNamespaces,
     /// Which documents the pods of the mesh may read and write.
     pub pod_rights: peat_federation::PodRights,
-    /// `spec.documentFormat`.
+    /// `spec.documentFormat`: the version of the format in which the nodes write documents. Users raise it once all
+    /// nodes are upgraded.
     pub document_format: Option<i32>,
-    /// How many members the operator tells each node to dial, 1 to 16. Users set it as `spec.discovery.bootstrapPeers`,
-    /// although it does not set the bootstrap peers in the ConfigMap.
+    /// How many members the operator tells each node to dial, 1 to 16. The value comes from
+    /// `spec.discovery.bootstrapPeers`. Despite its name, that field does not affect the bootstrap peers in the mesh's
+    /// ConfigMap.
     pub peers_per_node: usize,
     /// Lifetime of a node certificate.
     pub certificate_ttl: Duration,
@@ -321,8 +324,9 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
 /// - Applications wait up to 24 hours for the documents of their own cluster. They never wait for the hub, which may be
 ///   offline for weeks.
 /// - Applications can share files through the mesh.
-/// - Documents merge field by field, except in the collection `platforms`. There, the later write replaces the whole
-///   document. That suits the status reports in this collection, each of which one node writes repeatedly.
+/// - Only the collection `platforms` is last-writer-wins: there, the later write replaces the whole document. That
+///   suits its status reports, each of which one node writes repeatedly. All other collections merge field by field,
+///   including those that are last-writer-wins by the node's own default.
 /// - The stores of a site fetch container images only for their own operating system and CPU architecture.
 fn for_production(spec: &SidecarSpec, is_site: bool) -> SidecarSpec {
     let mut spec = spec.clone();
@@ -387,7 +391,7 @@ fn with_default_requests(resources: &Resources) -> Resources {
     completed
 }
 
-/// The resources as a container has them.
+/// Converts the `resources` of a PeatMesh to the Kubernetes type for a container.
 pub(crate) fn requirements(resources: &Resources) -> ResourceRequirements {
     ResourceRequirements {
         requests: Some(resources.requests.clone()).filter(|r| !r.is_empty()),
@@ -435,8 +439,9 @@ fn parse_volume(volume: &SidecarVolume) -> (String, Volume) {
     (format!("{}/{name}", sidecar::FILES_DIR), volume)
 }
 
-/// Parses the TCP port of the API. Returns `Some(None)` for 0, which turns TCP off. Returns `None` if the text is no
-/// port on which the sidecar can serve the API: ports below 1024 are privileged, and its admin port is taken.
+/// Parses the TCP port of the API. Returns `Some(None)` for 0, which turns TCP off. Returns `None` if the text is not a
+/// port on which the sidecar can serve the API. Ports below 1024 are privileged, and the sidecar serves health and
+/// metrics on `NODE_ADMIN`.
 pub(crate) fn parse_api_port(text: &str) -> Option<Option<u16>> {
     match text.parse::<u16>().ok()? {
         0 => Some(None),
