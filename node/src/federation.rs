@@ -13,11 +13,12 @@
 //! 2. [`uplink`] decides whether this node connects to the hub, which only one node of each site does. That node sends
 //!    the site's signed request to a gateway of the hub (`node/transport/src/request.rs`).
 //! 3. The gateway passes the request to the hub's operator, and returns the answer (`node/transport/src/sites.rs`).
-//! 4. [`uplink`] verifies the certificate in the answer, and makes the gateway a dial candidate. [`Federation::run`]
-//!    saves the certificate, and gives the sync engine the site's *border*: the rules for what may enter and leave the
-//!    site.
+//! 4. [`uplink`] verifies the certificate in the answer, and makes the gateway a *dial candidate*: a peer that the sync
+//!    engine keeps trying to connect to. [`Federation::run`] saves the certificate, and gives the sync engine the
+//!    site's *border*: the rules for what may enter and leave the site.
 //! 5. While the site is connected, [`routes`] checks the addresses of the hub, and [`reports`] reports the site's
-//!    health. While the site is disconnected, [`relays`] tries each known relay server in turn.
+//!    health. While the site is disconnected, [`relays`] tries each known *relay* in turn: a server that forwards
+//!    traffic between nodes which cannot reach each other directly.
 //!
 //! To renew its certificate, or to replace one that expired while it was offline, a site repeats steps 2 to 4 with the
 //! same request (`docs/adr/0025-sites.md`).
@@ -91,9 +92,9 @@ impl Federation {
             *current = state.map(Arc::new);
             is_changed
         });
-        // If the hub's operator was restored from a backup, its new notice may lack revocations. `learn` detects an
-        // earlier notice that has such a revocation, and queues that notice for the operator, which recovers the
-        // revocation from it.
+        // If the hub's operator was restored from a backup, its new notice may lack revocations. So the node passes its
+        // earlier notices to `learn`, which compares them with the new one. If an earlier notice has a missing
+        // revocation, `learn` queues it for the operator, which recovers the revocation.
         for role in earlier.iter().flat_map(|state| state.trust.roles()) {
             let _ = self.sites.learn(&Answer { notice: role.notice.clone(), ..Answer::default() });
         }
@@ -104,7 +105,7 @@ impl Federation {
     }
 
     async fn send(&self, input: Input) {
-        // Fails only when the driver has stopped, and with it the node.
+        // The send fails only if the sync engine has stopped, and then the node stops too.
         let _ = self.messages.send(Message::Event(input)).await;
     }
 

@@ -1,7 +1,8 @@
 //! The next step for a workload: a pure function of what was ordered, what the runtime reports, and the time.
 //!
 //! The *instance* of a workload is what the runtime has created for it, such as a container. *Drift* is a change to the
-//! instance that was made outside the agent. A *job* is a container that runs to completion.
+//! instance that was made outside the agent, or that an interrupted update has left unfinished. A *job* is a container
+//! that runs to completion.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -113,7 +114,8 @@ fn ensure_stopped(record: &Record, instance: &Instance) -> Step {
 
 /// Whether an exited instance stays stopped. For a container or a Compose project, an exit does not prove that. Docker
 /// restarts a container that has only crashed, and a project counts as exited although some of its services may still
-/// run. So the function reads the instance's own copy of the record, which shows whether the agent has stopped it.
+/// run. So the function reads the copy of the record that the runtime keeps with the instance, as in a container's
+/// labels. The desired state in that copy shows whether the agent has stopped the instance.
 fn stays_stopped(record: &Record, instance: &Instance) -> bool {
     let has_own_restarts = matches!(record.intent.spec, Spec::Container(_) | Spec::Compose(_));
     let made_from = if has_own_restarts && instance.drift.is_empty() { instance.record.as_ref() } else { None };
@@ -136,7 +138,8 @@ fn ensure_running(record: &Record, instance: &Instance, now: Time) -> Step {
     let attempts = &record.attempts;
     let crash = crash(instance);
     // A job whose start time has changed has run, even if the agent was killed before it recorded that. It must not
-    // start again, unless it has drift: that shows an interrupted update, which must be finished.
+    // start again. The exception is a job with drift, because that drift comes from an interrupted update, which must
+    // be finished.
     let has_run =
         attempts.previous_started_at.as_ref().zip(instance.run_id()).is_some_and(|(before, run)| before != run);
     let must_start = attempts.must_start && !(has_run && instance.drift.is_empty());
@@ -152,8 +155,9 @@ fn ensure_running(record: &Record, instance: &Instance, now: Time) -> Step {
         return Step::Deploy { repairs: if must_start { None } else { Some(failure) } };
     }
     let Some(crash) = crash else { return restart_if_unhealthy(record, instance, now) };
-    // A crash counts as a failed attempt only if it comes within `START_SECONDS` of the start. That time counts from
-    // the end of the back-off at the earliest, because a crashed instance is down while it waits.
+    // A crash counts as a failed attempt only if it comes within `START_SECONDS` of the start. The code measures up to
+    // `now`, and not up to the crash. So the measured time begins at the end of the back-off at the earliest. Otherwise
+    // the time that a crashed instance has spent waiting would count as uptime.
     let started_at = instance.started_at.max(attempts.retry_at.seconds());
     let was_stable = instance.started_at > 0 && now.seconds() >= started_at + START_SECONDS;
     Step::Start { repairs: if must_start || was_stable { None } else { Some(crash) } }
@@ -190,8 +194,8 @@ fn restore(record: &Record, observed: &Observed) -> Option<Step> {
     let is_down = match old.state {
         InstanceState::Paused => old.stall().is_some(),
         InstanceState::Removing => false,
-        // The old instance runs again if its restart policy says so, or if the agent has stopped it, as an update does.
-        // The second rule excludes a job, because it would run a second time.
+        // The agent starts the old instance if its restart policy asks for that. It also starts an instance that it has
+        // stopped itself, as it does during an update, unless that is a job, which must not run twice.
         InstanceState::Exited { .. } => {
             restarts(&made_from.spec, old) || made_from.desired == Desired::Stopped && !made_from.spec.is_job()
         }

@@ -13,7 +13,8 @@
 //! A rollout begins here, and takes this path. Files are below `agent/`, except those of `lib/waves`.
 //!
 //! 1. [`deploy`] writes two signed documents: the spec of the revision, and the deployment that names it
-//!    (`core/src/fleet/deployment.rs`). The command sends nothing to the machines themselves.
+//!    (`core/src/fleet/deployment.rs`). The spec is also encrypted to the *signers*: the people whose keys may deploy.
+//!    The command sends nothing to the machines themselves.
 //! 2. The controller watches those documents and the reports of the machines, and plans again after each change
 //!    (`src/mesh/controller.rs`, `core/src/fleet/reconcile.rs`).
 //! 3. The rules of waves choose the machines that get the revision now (`lib/waves/src/planner.rs`). The controller
@@ -124,9 +125,9 @@ fn check_name_flag(args: &DeployArgs, workloads: usize) -> Result<(), CommandErr
     Ok(())
 }
 
-/// Checks the flags against the present deployment. If the revision updates Peat's own software on the machines, this
-/// also checks that the revision does not bring back a signing key or a mesh key that was replaced or removed, and does
-/// not cut a machine off from headquarters.
+/// Checks the flags against the present deployment. If the revision updates Peat's own software on the machines, it can
+/// also set their trusted signers, and the shared keys with which their nodes authenticate. This function then checks
+/// that the revision brings back no retired signer or key, and cuts no machine off from headquarters.
 fn check_workload(
     args: &DeployArgs,
     headquarters: &Headquarters,
@@ -189,7 +190,9 @@ async fn publish(
     let pause = if deployment.is_paused { ", but is paused until `peat-agent rollout resume`" } else { "" };
     let text = format!("rolls out revision {} to {}{pause}", workload.revision_id, deployment.selector.join(", "));
     let stored = store(headquarters, view, (name, deployment), replaces_foreign, &text).await;
-    // If the deployment was refused, nothing names the new spec, and no later command would delete it.
+    // If the deployment was refused, nothing names the new spec, and no later command would delete it. `Failed` is such
+    // a refusal. After another error, such as a lost answer from the node, the deployment may be stored, so the spec
+    // stays.
     if let Some(id) = new_document
         && matches!(stored, Err(CommandError::Failed(_)))
     {
@@ -340,6 +343,8 @@ fn declare(
         )));
     }
     if args.allow_removal {
+        // This records the consent. Without it, the controller leaves the workload on machines that are no longer
+        // selected.
         deployment.removals = deployment.generation;
     }
     if !args.waves.is_empty() {
@@ -365,6 +370,7 @@ fn dropped<'a>(name: &str, new: &Deployment, view: &'a View) -> Vec<&'a str> {
         if is_excluded && machine.terms(&old.workload).is_none() {
             continue;
         }
+        // A machine keeps the workload if a *sibling*, another deployment of the same workload, selects it.
         let mut siblings = view.deployments.iter().filter(|(other, it)| *other != name && it.workload == new.workload);
         let moves_to_sibling = siblings.any(|(_, sibling)| sibling.selects(agent, &heartbeat.labels));
         if !moves_to_sibling {
@@ -402,8 +408,8 @@ fn add_revision(
 }
 
 /// Returns a message for each selected machine whose values do not fit the `${machine.KEY}` variables of `revision`. A
-/// person sets those values with `peat-agent machine set`. A value does not fit if it is missing. Neither does a
-/// secret, if the spec uses it in a field that error messages can quote.
+/// person sets those values with `peat-agent machine set`. A value does not fit if it is missing, or if it is a secret
+/// and the spec uses it in a field that error messages can quote.
 fn variable_problems(deployment: &Deployment, revision: Option<&Revision>, view: &View) -> Vec<String> {
     let members = view.reporting().filter(|(agent, _, it)| deployment.selects(agent, &it.labels));
     let problems =

@@ -1,7 +1,8 @@
 //! The reconcile loop of one workload: observe the runtime, plan a step, execute it, record the result.
 //!
 //! The *record* of a workload has its latest order and the history of attempts. Its *instance* is what a runtime has
-//! created for it, such as a container.
+//! created for it, such as a container. Each order gives the record a higher `updated_at`. The reconciler copies that
+//! value as `ordered_at`, and compares it later to detect a newer order.
 
 use super::actions::RECONCILE;
 use super::runtimes::RuntimeHandle;
@@ -106,8 +107,8 @@ impl Reconciler {
         match plan(&target, &observed, now()) {
             Step::Tombstone if former_kind.is_some() => self.clear_former_kind(&record, kind).await,
             Step::Tombstone => self.tombstone(&record, runtime).await,
-            // This step must wait, because the runtime would get `record` and not `target`, and so could start the
-            // instance.
+            // This step waits while the workload must not run. The runtime executes a step with `record`, whose desired
+            // state may be running, so it could start the instance.
             Step::Deploy { .. } if must_not_run => Requeue::Later(None),
             Step::Wait(until) => {
                 // The agent may have been killed before it could record that the update succeeded.
@@ -196,9 +197,9 @@ impl Reconciler {
         if let Err(failure) = result.clone()
             && failure.is_final
         {
-            // A *final* failure is one that must not be retried. `update` below reports a change before it stores it,
-            // so a final failure is stored here first. Otherwise a restart of the agent could deploy a revision again
-            // that it has already reported as failed.
+            // A *final* failure is one that must not be retried. `update` below shows a change in the workload's status
+            // before it stores the change, so a final failure is stored here first. Otherwise a restart of the agent
+            // could deploy a revision again that it has already reported as failed.
             let last = move |record: &mut Record| record.attempts.last = Some(failure.clone());
             self.store(record, last).await;
         }
@@ -270,7 +271,8 @@ impl Reconciler {
         let id = record.id.clone();
         let ordered_at = record.updated_at;
         let write = move |tables: &mut Tables<'_>| write_change(tables, &id, ordered_at, &change);
-        // A failed write must not stop repairs. It only loses the history of attempts at the next restart.
+        // The error is ignored, because the agent must keep its workloads running even if it cannot write. A failed
+        // write only loses the history of attempts at the next restart.
         let _ = self.manager.store.write(write, |_| {}).await;
     }
 

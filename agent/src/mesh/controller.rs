@@ -2,7 +2,8 @@
 //!
 //! All its state is in the mesh, so it can stop at any time and go on elsewhere.
 //!
-//! To *seal* a document is to encrypt it, so that only the holders of certain keys can read it.
+//! To *seal* a document is to encrypt it, so that only the holders of certain keys can read it. The *terms* of an
+//! assignment are the settings that it copies from its deployment, such as the revision.
 
 use super::documents;
 use super::issue::IssueError;
@@ -205,12 +206,14 @@ impl Session<'_> {
 
     /// Writes the documents of a plan, in an order that is safe against a crash. Returns whether there were any.
     async fn execute(&mut self, Plan { progress, assignments, answers }: Plan) -> Result<bool, Error> {
+        // A rollout is *outdated* if this node lacks the latest change of its deployment. Its stored state was planned
+        // from that change, and must stay.
         let advanced = progress.into_iter().filter(|(_, progress)| !progress.is_outdated);
         let rollouts = advanced.map(|(name, progress)| (name, progress.rollout));
         let changed = rollouts.filter(|(name, new)| self.view.rollouts.get(name) != Some(new));
-        // When a rollout halts, the plan has assignments that withdraw the revision from the machines that have not
-        // received it yet. The halted state is written before them. Otherwise a crash in between would lose the halt,
-        // if the failed machines recover before the next plan.
+        // When a rollout halts, some machines have an assignment of the new revision that they have not acted on yet.
+        // The plan replaces those assignments, and the halted state is written before the replacements. Otherwise a
+        // crash in between would lose the halt, if the failed machines recover before the next plan.
         //
         // Any other state is written after its assignments, because it marks a requested retry, such as
         // `rollout resume`, as done. If it came first, a crash in between would lose the retry.

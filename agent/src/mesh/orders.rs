@@ -1,5 +1,5 @@
-//! Executes the commands that arrive through the mesh, and reports their results. It passes each order once to the
-//! `Manager`, which stores the orders and runs the workloads of this machine.
+//! Executes the commands that arrive through the mesh, and reports their results. The `Executor` passes each order once
+//! to the `Manager`, which stores the orders and runs the workloads of this machine.
 //!
 //! A *command* is a document of the collection `commands`, which is executed once, or of `desired`, which stays in
 //! force. Most commands carry an *order*, which changes one workload. The others prefetch images, request logs or an
@@ -52,7 +52,7 @@ struct CommandResult {
     at: i64,
     /// See [`Command::digest`].
     digest: String,
-    /// The answer to a request for output.
+    /// The logs or the inspection that the command has requested, encrypted to the reply key in that request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sealed_output: Option<Value>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -226,7 +226,8 @@ impl Executor {
             // such a workload run, oldest first.
             let is_replayed = parsed.operation.order().is_some_and(|order| rolled_back.contains(&order.id));
             let needs_older = batch.peek().is_some_and(|older| parsed.depends_on(older));
-            // A command whose effect depends on older ones must wait for them too.
+            // A command also waits if its effect depends on the next older one, which is the case if both name the same
+            // revision of a workload.
             if (is_replayed || needs_older) && !self.newest.supersedes(&parsed) {
                 deferred.push(parsed);
                 continue;
@@ -283,8 +284,9 @@ impl Executor {
             }
             return None;
         }
-        // The *soak time* is how long the workload must stay healthy before its wave passes. The machine measures it.
-        // If the controller did, a healthy report from before a crash could pass the wave.
+        // The *soak time* is how long the workload must stay healthy before its wave passes. The machine measures it,
+        // because the controller sees only reports. The last of them may say healthy although the workload has crashed
+        // since.
         if let Some(order) = operation.order()
             && let Some(Assignment { deployment: Some(terms), .. }) = Assignment::of(&command)
         {
@@ -404,6 +406,8 @@ impl Executor {
         if let Some(progress) = CommandProgress::of_spared(order, self.manager.status(&order.id).as_ref()) {
             return Err(progress.into());
         }
+        // A newer start or stop of the workload may have arrived before this order. `complete` adds the desired state
+        // of that command to the order, so that the newer state wins.
         let mut order = self.newest.complete(command, order);
         if let Some(document) = document {
             order.spec = Some(fetch_spec(&order.id, document, node).await?);
@@ -466,6 +470,7 @@ impl Executor {
     /// Queues a result for the mesh. A final result is replaced only if the content of the command changes.
     fn set_result(&mut self, key: &str, command: &Command, report: Report, code: Option<Code>) {
         let (CommandProgress(state, mut reason), sealed_output) = report;
+        // The reason may end with output of the workload. That part is cut off, because it may contain secrets.
         reason.truncate(without_output(&reason).floor_char_boundary(MAX_REASON));
         let digest = command.digest();
         let is_same = self.results.get(key).is_some_and(|old| old.is_same(&digest, state, &reason, code));
@@ -497,7 +502,8 @@ impl Executor {
         self.report_status(key);
     }
 
-    /// Copies the state of a result to the `status` field of the command's own document. That field only moves forward.
+    /// Copies the state of a result to the `status` field of the command's own document. That field advances from
+    /// pending through executing to a final state, and never changes back.
     fn report_status(&mut self, key: &str) {
         let (Some(current), Some(result)) = (self.statuses.get(key), self.results.get(key)) else { return };
         let status = result.state as i64;

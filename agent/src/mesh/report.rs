@@ -57,8 +57,9 @@ pub(super) struct Heartbeat {
     /// A random text that the controller echoes, which proves that headquarters can reach this machine
     /// ([`report::Heartbeat::challenge`]).
     pub(super) challenge: String,
-    /// Seconds by which the machine's clock is behind the time of its Peat node, which detects a wrong clock. Reports
-    /// use the node's time, because headquarters decides from the time in a heartbeat whether the machine is offline.
+    /// Seconds by which the machine's clock is behind the time of its Peat node. The node can detect that the clock is
+    /// wrong. Reports use the node's time, because headquarters decides from the time in a heartbeat whether the
+    /// machine is offline.
     clock_error: i64,
     capacity: Value,
     used: Value,
@@ -107,7 +108,7 @@ impl Heartbeat {
         }
     }
 
-    /// Increments `seq` and samples the usage, so that the next report is written even if nothing else has changed.
+    /// Increments `seq` and samples the usage, so that the next heartbeat is written even if nothing else has changed.
     pub(super) async fn beat(&mut self, node: &Node, manager: &Manager) -> Result<(), CallError> {
         self.check_peers(node).await?;
         let clock_error = node.time().await.now.seconds() - now().seconds();
@@ -192,8 +193,8 @@ impl Heartbeat {
         write_buffer.put(PLATFORMS, self.agent.id.clone(), document);
     }
 
-    /// Reports the workloads whose state has changed, and those that were deleted. Returns the digest of the report of
-    /// each existing workload.
+    /// Reports each workload, and those that were deleted. `write_buffer` skips a report that the node already has.
+    /// Returns the digest of the report of each existing workload.
     fn report_workloads(
         &mut self,
         statuses: &[WorkloadStatus],

@@ -40,8 +40,8 @@ const ATTEMPTS: u32 = 10;
 
 pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> Result<(), Error> {
     let name = &args.name;
-    // If the system has no random numbers, the seed is empty. `parse` reports that error only if it needs a secret,
-    // which it does not with `--key`.
+    // The random seed becomes the secret. If the system has no random numbers, `parse` gets an empty seed, and fails
+    // when it builds the key pair. With `--key` it builds none, so the command still works.
     let request = Request::parse(&args, SecretKey::random_seed().unwrap_or_default(), Timestamp::now())?;
     let mut mesh = cluster.mesh(args.mesh.as_deref()).await?;
     if args.refresh {
@@ -54,8 +54,9 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
         note(&format!("The site can write only what it holds, and --hold lacks its own partition: add '*:{name}'"));
     }
     let site = request.site(&args, &mesh);
-    // `--key` names the site's own public key, so the hub can issue the certificate in advance. The text then carries
-    // that certificate, and the site can join without ever reaching a gateway.
+    // A site normally requests its certificate from a gateway, so the command waits for one. It need not wait with
+    // `--key`, which names the site's own public key: the hub then issues the certificate in advance, and the text
+    // carries it.
     if args.key.is_none() {
         mesh = with_gateways(cluster, mesh).await?;
     }
@@ -132,8 +133,8 @@ fn invitation(
     })
 }
 
-/// The rights to put into the invitation. Only the invitation of a cluster has them. That cluster may already store
-/// documents which these rights do not let it read, and `kubectl peat join` warns of those.
+/// The rights to put into the invitation. `kubectl peat join` uses them to warn if a cluster already stores documents
+/// that it may not read as a site. A machine joins with another command, so its invitation has none.
 fn grants(site: &SiteSpec) -> Option<Grants> {
     if site.kind == SiteType::Machine {
         return None;
@@ -314,7 +315,7 @@ async fn replace_site(api: &Api<PeatPeer>, mut old: PeatPeer, site: Option<SiteS
     }
 }
 
-/// Whether the checks of [`succession::decide`] still hold.
+/// Whether `present` may be overwritten too, given that [`succession::decide`] has allowed that for `old`.
 fn is_same_site(old: &PeatPeer, present: &PeatPeer) -> bool {
     let has_same_spec = old.uid() == present.uid() && old.metadata.generation == present.metadata.generation;
     // A site that has joined in the meantime must not be replaced without --replace.

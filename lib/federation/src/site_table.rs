@@ -10,7 +10,8 @@
 //!
 //! To *remove* a site is to void its certificates, and to issue no more. A removed site is either suspended or revoked.
 //! A *suspended* site has no valid PeatPeer, and can return. A *revoked* site cannot return, because its key or
-//! invitation is banned permanently.
+//! invitation is banned permanently. A revocation alone does not make a site revoked: the notice also has one for a
+//! site that is suspended or has lost a right.
 //!
 //! After a restore from a backup, the *lost table* is the newer table that the restored one has replaced. Sites may
 //! still have certificates and notices from the lost table (`site_table/recovery.rs`).
@@ -193,9 +194,10 @@ pub struct Site {
     /// When the last of its certificates expires.
     #[prost(uint64, tag = "6")]
     pub not_after: u64,
-    /// The serial up to which the table knows every revocation of this site's name. A notice may contain a revocation
-    /// that is above this serial and not in `known_voids`. That revocation comes from a lost table, so the table sets
-    /// `needs_confirmation`. The field is 0 if an earlier release wrote the record.
+    /// With this field and `known_voids`, a restored table detects that a lost table has voided the site's
+    /// certificates. The table knows every revocation of the site's name up to this serial. If a notice has a
+    /// revocation that the table does not know, the table sets `needs_confirmation`. The field is 0 if an earlier
+    /// release wrote the record.
     #[prost(uint64, tag = "7")]
     known_until: u64,
     /// The serials of the revocations above `known_until` that this table knows. Any other comes from a lost table.
@@ -293,8 +295,8 @@ pub struct SiteTable {
     /// The last signed notice. Clearing it makes `publish` sign a new one, with a higher number.
     #[prost(message, optional, tag = "4")]
     notice: Option<Signed>,
-    /// The certificates of a lost table that sites have presented, by name, until their sites have a PeatPeer again and
-    /// [`SiteTable::set_sites`] takes the certificates over.
+    /// The certificates of a lost table that sites have presented, by name. Once such a site has a PeatPeer again,
+    /// [`SiteTable::set_sites`] copies the key and the serial of its certificate into its record.
     #[prost(btree_map = "string, message", tag = "5")]
     witnessed: BTreeMap<String, Witness>,
     /// The highest number of CA rotations that a site has proved. If this table knows fewer, it was restored from a
@@ -343,8 +345,8 @@ impl SiteTable {
         // certificates become void and it gets a new one.
         let removed = self.remove_sites_without_access(wanted, now);
         // The notice has a size limit, so the table compacts revocations of expired certificates. The first call makes
-        // space for the new revocations. The second leaves one entry free, because `void` treats a full notice as a
-        // special case.
+        // space for the new revocations. The second leaves one entry free for the next revocation, because `void`
+        // shortens the life of a revocation if the notice is full.
         self.compact_voids_beyond(MAX_SITES.saturating_sub(removed.len()), now);
         for name in &removed {
             self.void(name, serial, issuer);
@@ -396,8 +398,8 @@ impl SiteTable {
             }
             site.is_removed = true;
             site.outdate_certificate();
-            // A lost table may have revoked this site, and then certified another key under the same name. Voiding the
-            // name again would void that newer certificate too.
+            // A site that a lost table has already revoked gets no new revocation. That table may have certified
+            // another key under the same name afterwards, and a new revocation would void that certificate too.
             let is_void = self.voided.get(&name_hash(name)).is_some_and(|void| site.serial < void.serial);
             let is_revoked_by_lost_table =
                 is_void && site.needs_confirmation && revoked.contains(&short_hash(&site.terms.admits));
@@ -457,8 +459,8 @@ impl SiteTable {
     fn void(&mut self, name: &str, serial: u64, issuer: Issuer<'_>) {
         // `until` is the time after which the revocation may be compacted, because the voided certificates have
         // expired. A lost table may have issued a certificate just now, so that is normally a whole lifetime from now.
-        // If the notice is full, it is the expiry of the certificates that this table knows, which frees the entry
-        // sooner.
+        // If the notice is full, `until` is only the expiry of the certificates that this table knows, which frees the
+        // entry sooner.
         let mut until = if self.voided.len() < MAX_SITES { issuer.now + issuer.lifetime } else { 0 };
         if let Some(site) = self.sites.get_mut(name) {
             site.record_void(serial);
@@ -541,6 +543,8 @@ impl SiteTable {
             site.has_connected = earlier.has_connected;
         } else {
             self.record_predecessor(name, &earlier);
+            // Revocations from before this record concern an earlier site of this name. They count as known, so that
+            // the new site needs no confirmation because of them.
             site.known_until = self.voided.get(&name_hash(name)).map_or(0, |void| void.serial).max(self.hub.number);
         }
         self.sites.insert(name.to_owned(), site);
@@ -676,7 +680,8 @@ impl SiteTable {
             return Err(SiteError::Type(name));
         }
         if site.key.is_empty() {
-            // Only the first use of an invitation can be too late. After that, the key identifies the site.
+            // The expiry of an invitation is checked only at its first use. After that, the recorded key identifies the
+            // site.
             if site.terms.invited_until.is_some_and(|end| end < now) {
                 return Err(SiteError::Expired(name));
             }
@@ -687,7 +692,8 @@ impl SiteTable {
             return Err(SiteError::Used(name));
         }
         let may_record_key = match lineage.since(&site.key) {
-            // A recorded key is in `lineage`, as checked above. So the record has no key yet.
+            // The record has no key yet, because the check above has refused a request whose `lineage` lacks the
+            // recorded key.
             None => true,
             // Only a cluster rotates its key, and it never returns to an earlier one.
             Some(later) => is_cluster && later.keys().contains(&key),

@@ -13,8 +13,9 @@ pub(crate) mod tests;
 /// may be what takes them offline.
 const MAX_REPLACEMENTS: usize = 2;
 
-/// For every 10 members that have passed, a wave may end without waiting for one other member, a *straggler*. The last
-/// wave may pass while its stragglers are still unfinished. Any other wave may stay below its quota by that number.
+/// A wave tolerates one *straggler* for every 10 of its members that have passed. In the last wave, a straggler is a
+/// member that is still unfinished when the wave passes. In any other wave, it is a place of the quota that stays
+/// empty.
 const PASSED_PER_STRAGGLER: usize = 10;
 
 /// How a wave chooses its members.
@@ -120,7 +121,7 @@ enum Verdict {
     LacksMembers,
 }
 
-/// The next step of a rollout. A wave takes the first members that are online.
+/// The next step of a rollout. A wave takes online members in the order of `members`.
 pub(crate) fn plan(policy: &Policy<'_>, state: State, members: &[Member]) -> Plan {
     let mut plan = Plan { state, ..Plan::default() };
     let last = policy.waves.len();
@@ -273,7 +274,8 @@ impl OpenWave {
                 Some(Outcome::Failed) | None => {}
             }
         }
-        // In a large fleet some members are always new. Nothing follows the last wave, so it need not wait for them.
+        // In a large fleet, some members have always just joined, and are still unfinished. Nothing follows the last
+        // wave, so it need not wait for them.
         let stragglers = if self.is_last { passed / PASSED_PER_STRAGGLER } else { 0 };
         if unfinished > stragglers {
             return Verdict::Unfinished;

@@ -4,6 +4,8 @@
 //! its neighbours has a better rank (`Uplink::ranks_before`). So documents cross the link once, and another node takes
 //! over without the operator.
 //!
+//! The site's *request* for a certificate is signed once and stored, and each renewal sends it again.
+//!
 //! A machine that cannot reach a gateway of the hub directly may use a *detour*: another site forwards the datagrams
 //! between that machine and the gateway (`node/transport/src/forward.rs`).
 
@@ -68,7 +70,8 @@ pub(super) struct Uplink<'a> {
     renewed: Option<Instant>,
     /// The hub's last answer, if that had no certificate.
     refusal: Option<Answer>,
-    /// Finds out which of the hub's announced addresses work. None unless the site is connected directly.
+    /// Finds out which of the hub's announced addresses work. None unless the site has a *direct* connection, which
+    /// uses neither a relay nor a detour.
     address_check: Option<AddressCheck>,
     relays: Relays,
     reports: Throttle<SiteHealth>,
@@ -118,8 +121,8 @@ impl<'a> Uplink<'a> {
                 // hub's clock may be behind, and would then make the node accept expired certificates.
                 sites.hub_time.forget();
             }
-            // The list of peers serves only to dial or leave gateways. A node of a hub does neither and may have
-            // thousands of peers, so it skips building the list.
+            // A node of a hub may have thousands of peers, so it avoids building their list, which serves only to dial
+            // or leave gateways. It needs the list only while it still has candidates from an earlier time as a site.
             let has_work = state.is_some() || !self.candidates.is_empty() || !self.is_hub();
             let peers = if has_work { self.setup.node.peer_details() } else { Vec::new() };
             match &state {
@@ -136,7 +139,7 @@ impl<'a> Uplink<'a> {
 
     /// Whether this node is the one that connects its site to the hub.
     fn is_elected(&self, peers: &[PeerDetail]) -> bool {
-        // A machine is a site of its own.
+        // A machine takes part in no election, and always makes its own connection.
         let Some(pod) = &self.setup.pod else { return true };
         // The hub refuses a pod whose rights are restricted (`docs/adr/0049-rights-of-pods.md`).
         if self.setup.transport.is_restricted() {
@@ -226,7 +229,8 @@ impl<'a> Uplink<'a> {
 
     /// The addresses at which the engine dials `gateways`: their own, and a relay.
     fn addresses_of(&self, gateways: &[(PeerId, &Gateway)], trust: &TrustState) -> PeerAddresses {
-        // If the hub announces relays, `Relays` has chosen the one that this node uses now.
+        // A node is connected to one relay at a time, and dials the gateways through that one. If the hub announces
+        // relays, `Relays` has chosen it from those.
         let own_relay = if trust.relays().is_empty() { None } else { self.setup.transport.relay_url() };
         let relay = own_relay.or_else(|| parse_peer_address(&trust.hub.relay).ok());
         gateways
@@ -325,8 +329,9 @@ impl<'a> Uplink<'a> {
 
     /// The gateways in the order in which this node tries them.
     ///
-    /// The gateway that was connected last comes first. If none has been connected yet, a byte of this node's endpoint
-    /// id selects the first gateway, so that the sites spread over the gateways.
+    /// The gateway that was connected last comes first. If none has been connected yet, an arbitrary byte of this
+    /// node's endpoint id, which is its public key, selects the first gateway, so that the sites spread over the
+    /// gateways.
     fn order<'g>(&self, gateways: &'g [Gateway]) -> Vec<(PeerId, &'g Gateway)> {
         let ids = gateways.iter().filter_map(|gateway| Some((PeerId(gateway.id[..].try_into().ok()?), gateway)));
         let mut order: Vec<_> = ids.collect();
@@ -371,10 +376,13 @@ impl<'a> Uplink<'a> {
         self.apply(trust, answer).await;
     }
 
-    /// Requests a certificate through the sites that a user has named as peers, in order to get a detour. A site offers
-    /// a detour only to a machine whose certificate has the right to use that site's link, and a new certificate may
-    /// add that right. To pass the request on to the hub, the site needs only the machine's *passport*, which contains
-    /// an earlier certificate from the hub.
+    /// Requests a new certificate for a machine that has neither a connection to a gateway nor a detour. Another site
+    /// offers a detour only if the machine's certificate has the right to use that site's link, and a new certificate
+    /// may add that right.
+    ///
+    /// The machine sends the request to the sites that a user has named as its peers, which pass it on to the hub. They
+    /// require only the machine's *passport*: the credentials that it shows in a handshake, which contain its last
+    /// certificate from the hub.
     async fn ask_through_peers(&mut self, trust: &TrustState, peers: &[PeerDetail]) {
         let named: Vec<&PeerView> = peers.iter().map(|peer| &peer.view).filter(|view| is_named_by_user(view)).collect();
         let (count, not_before) = self.indirect_requests;

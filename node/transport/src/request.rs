@@ -6,7 +6,8 @@
 //! Some machines reach their hub only [through another site](super::forward), which forwards their datagrams. That site
 //! does so only for a machine with a valid certificate, so a machine whose certificate the hub has withdrawn could
 //! never get a new one. Such a machine therefore sends its request to the other site itself. That site *passes the
-//! request on*: it asks the hub, and returns the answer.
+//! request on*: it asks the hub, and returns the answer. It does so only if the machine's *passport*, the credentials
+//! that it shows in a handshake, contains a certificate that the hub has issued.
 
 use super::close;
 use super::connection::Connection;
@@ -79,8 +80,8 @@ impl Transport {
         self.ask_each(gateways, request, None).await
     }
 
-    /// Asks the hub through other `sites`. They pass the request on only if `passport`, the credentials of this
-    /// machine, contains a certificate that their hub has issued.
+    /// Asks the hub through other `sites`. They pass the request on only if this machine's `passport` contains a
+    /// certificate that their hub has issued.
     pub async fn ask_through(&self, sites: &[Gateway], request: &Request, passport: &Passport) -> Answer {
         self.ask_each(sites, request, Some(passport)).await
     }
@@ -153,7 +154,8 @@ async fn ask_split(
     answer.unwrap_or_else(|| Answer::later(format!("{address} answers small datagrams, but no handshake succeeds")))
 }
 
-/// Connects, sends `request`, and returns the answer. Returns None if the handshake times out.
+/// Connects, sends `request`, and returns the answer. Returns None if the handshake times out. `first_answer` estimates
+/// how long the first packet of the handshake waits for a reply, so that a slow link gets a longer timeout.
 async fn ask(
     connect: impl Future<Output = Result<Connection, String>>,
     request: &Request,

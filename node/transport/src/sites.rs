@@ -30,7 +30,8 @@ const WAITING_REQUESTS: usize = 16;
 /// How long a gateway waits for its operator.
 pub(super) const OPERATOR_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How long sites accept the expired certificate of a gateway, so that they connect while the hub's operator is away.
+/// How long sites accept the expired certificate of a gateway, so that they can still connect while the hub's operator
+/// is offline and cannot renew it.
 const GATEWAY_GRACE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The encoded request of a site, and the channel for the encoded answer.
@@ -43,6 +44,8 @@ type PassedRequest = (Request, oneshot::Sender<Answer>);
 /// host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FederatedPeer {
+    /// The peer's verified identity (SPIFFE Verifiable Identity Document), with its origin and rights. For a machine,
+    /// `verify` builds it from the site's certificate.
     pub(super) svid: Svid,
     /// The certificate of the peer's site. None if the peer belongs to the hub.
     site: Option<Certificate>,
@@ -258,13 +261,14 @@ impl Sites {
             self.evidence.add_passport(&site.name, passport);
         }
         let origin = match &site {
-            // A member belongs to the same site as the pods of its host, and as the other members of that host.
+            // The peer belongs to this node's own site if both are members, or one is a member and the other is its
+            // host. The case that neither has a site's certificate was handled above.
             _ if is_host_or_member(site.as_ref()) && is_host_or_member(trust.site().as_ref()) => Origin::OwnSite,
             Some(site) => {
                 Origin::Other { place: Place::Site(site.name.as_str().into()), rights: rights_of(site).into() }
             }
-            // The rights of a site come from its certificate. The hub has no certificate, so its rights are fixed. They
-            // include writing *orders*, which are the requests to workload agents.
+            // The rights of a site come from its certificate. The hub is not a site and has no such certificate, so its
+            // rights are fixed. They include writing *orders*, which are the requests to workload agents.
             None => Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() },
         };
         let hub = trust.hub.lineage.first.clone();

@@ -1,10 +1,10 @@
-//! The federation controller: reconciles the sites of a hub, the invitation of a site, and the rotation of a CA.
+//! The federation controller: admits sites to a hub, joins a cluster to its hub, and rotates the CA of a mesh.
 //!
 //! A *hub* is a mesh that admits other clusters and machines, which are its *sites*. A *gateway* is a store of the hub
 //! that sites can dial through a Service. The *site table* is the hub's list of its sites, and is stored in the Secret
-//! of the mesh's CA. The *terms* of a site are its rights, and the public key by which the hub recognises it. That is
-//! either the site's own key, or the key of an *invitation*: a key pair that the hub's administrator creates for the
-//! site.
+//! of the mesh's CA. Below, *CA* means the whole content of that Secret. The *terms* of a site are its rights, and the
+//! public key by which the hub recognises it. That is either the site's own key, or the key of an *invitation*: a key
+//! pair that the hub's administrator creates for the site.
 //!
 //! A site joins its hub in four steps:
 //!
@@ -18,9 +18,13 @@
 //! 4. **Status.** The changed Secret triggers another reconciliation, which shows the key in the status of the PeatPeer
 //!    (`operator/core/src/federation/site.rs`). [`report`] builds the status of the PeatMesh.
 //!
-//! Only this controller admits and suspends sites, because it runs on the leader, whose caches are complete. Any
-//! replica can do step 3. While `spec.paused` is set, the controller leaves the Services of the gateways alone. It
-//! still updates the site table, because a removed site must lose its access at once.
+//! If the site is a cluster, this controller runs there too, and reads the invitation from the Secret that `spec.join`
+//! names.
+//!
+//! The hub *suspends* a site that has no valid PeatPeer: the site loses its access until it has one again. Only this
+//! controller admits and suspends sites, because it runs on the operator's leader, whose caches have every PeatPeer.
+//! Any replica of the operator can do step 3. While `spec.paused` is set, the controller leaves the Services of the
+//! gateways alone. It still updates the site table, because a removed site must lose its access at once.
 
 mod decision;
 mod report;
@@ -181,8 +185,8 @@ impl FederationController {
         self.context.caches.mesh_uids(&mesh.key).into_iter().map(MeshUid).filter(|uid| *uid != mesh.uid).collect()
     }
 
-    /// Reconciles a valid mesh that has a CA. This function only reads and writes: [`decide`] changes the CA, and
-    /// [`Outcome`] builds the status.
+    /// Reconciles a valid mesh that has a CA. `version` is the resource version of the CA's Secret, as the watch
+    /// reports it. This function does only the I/O: [`decide`] changes the CA, and [`Outcome`] builds the status.
     async fn reconcile_valid(
         &self,
         object: &PeatMesh,

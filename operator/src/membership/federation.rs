@@ -32,6 +32,8 @@ pub(super) fn has_timed_silence(mesh: &ValidatedMesh) -> bool {
     mesh.join.as_ref().and_then(|join| join.radio_silence_until.as_ref()).is_some_and(|end| now().0 < end.0)
 }
 
+/// Applies `change` to the content of the CA's Secret, and stores the result. `change` runs again if another replica of
+/// the operator has written the Secret first.
 async fn update<T>(
     context: &Context,
     mesh: &ValidatedMesh,
@@ -83,6 +85,7 @@ pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[
 /// hub, it recovers revocations that its site table has lost.
 fn learn_news(authority: &mut CertificateAuthority, mesh: &ValidatedMesh, news: &Answer) {
     if let Some(joined) = &mut authority.federation.joined.present {
+        // This fails if the certificate is not for this site, and the certificate is then ignored.
         let _ = joined.trust.learn(news);
     }
     authority.with_site_table(mesh, now().0, |site_table, issuer| {

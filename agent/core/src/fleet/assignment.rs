@@ -128,9 +128,9 @@ pub fn follow(
         return parse();
     };
     let Some(id) = command.workload_id() else { return parse() };
-    // If the machine's labels have changed, another deployment of the workload may select it now. Removing the workload
-    // before that deployment's assignment arrives would interrupt it. `has_siblings` shows whether another deployment
-    // exists, but may be outdated if the labels are newer than the assignment.
+    // If the machine's labels have changed, another deployment of the workload may select it now. The machine then
+    // waits for the assignment of that deployment, so that the workload runs without interruption. `has_siblings` shows
+    // whether another deployment exists, but may be outdated if the labels are newer than the assignment.
     let has_newer_labels = !deleted && machine.record_generation > generation;
     let may_be_moving = terms.has_siblings || has_newer_labels;
     let operation = match (terms.selects(machine.name, machine.labels), deleted) {

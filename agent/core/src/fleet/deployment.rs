@@ -63,15 +63,16 @@ pub struct Deployment {
     /// Whether `rollout undo` has chosen the desired revision. An undo is urgent, so the revision then goes to all
     /// machines at once.
     pub is_undo: bool,
-    /// Whether the rollout waits.
+    /// Whether `rollout pause` keeps the revision from going to further machines.
     pub is_paused: bool,
     /// Whether all machines remove the workload.
     pub deleted: bool,
     /// The generations of the latest changes that led to this one. If a recent change is not listed here, it was made
     /// concurrently at another node, and this deployment has overwritten it.
     pub ancestors: Vec<u64>,
-    /// The public keys of the signers that the author of the last change trusts. Only a controller with one of these
-    /// keys advances the rollout, because the author's machines would refuse the signature of any other.
+    /// The public keys of the signers that were trusted where the last change was made. The machines are expected to
+    /// trust the same signers, and to refuse any other signature. So only a controller with one of these keys advances
+    /// the rollout.
     pub signers: Vec<String>,
 }
 
@@ -128,8 +129,8 @@ pub struct Rollout {
     pub state: State,
     /// Why it has halted.
     pub reason: String,
-    /// The ids of the last two revisions that have completed a rollout. A machine that no wave has taken yet gets the
-    /// newer of the two, unless an unfinished rollout has left it on another revision.
+    /// The ids of the last two revisions that have completed a rollout. A machine that no wave has taken yet normally
+    /// gets the newer of the two. If an unfinished rollout has given it another revision, it keeps that one.
     pub completed: Vec<u64>,
 }
 
@@ -275,7 +276,8 @@ impl Deployment {
         }
         let completed = History::new(rollout.completed.iter().copied());
         for id in completed.rollback_targets(Some(&present.id)) {
-            // A change at a restored node may have dropped a target from the deployment.
+            // The history may lack a completed revision, if somebody has changed the deployment at a node that was
+            // restored from a backup.
             if let Some(at) = earlier.iter().position(|revision| revision.id == *id && !revision.is_undone) {
                 return Ok(at);
             }

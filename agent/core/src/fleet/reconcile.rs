@@ -32,7 +32,7 @@ const MAX_CHALLENGE: usize = 64;
 pub struct Trust {
     /// The public key of each agent in base64, by the agent's name.
     pub keys: BTreeMap<String, String>,
-    /// Whether machines with other keys get nothing.
+    /// Whether `keys` is an allowlist, so that a machine gets no assignment unless its key is listed.
     pub is_strict: bool,
 }
 
@@ -133,8 +133,8 @@ impl<'a> Planner<'a> {
     /// for the machines that are no longer selected, but keep the workload because nobody has allowed its removal.
     fn advance(&self, mut stored: Rollout, target: &Revision, mut rows: Vec<Row>, plan: &mut Plan) -> Progress {
         let mut rollout = stored.load();
-        // A rollback skips the waves. Only `undo` counts as one: an earlier revision that a person deploys again goes
-        // through the waves, unless it is the last one that has completed a rollout.
+        // A revision skips the waves if `rollout undo` has chosen it, or if it is the last one that has completed a
+        // rollout. Any other revision goes through the waves, even if it was deployed before.
         rollout.set_release(target.id, self.deployment.is_undo);
         let is_retry = rollout.set_attempt(self.deployment.attempt);
 
@@ -149,8 +149,9 @@ impl<'a> Planner<'a> {
                 rows.push(self.row(&candidate, None, false));
             }
         }
-        // Waves take machines in this order. An unfinished rollout may have left some machines on a revision that never
-        // passed all waves. They keep that unproven revision until a wave takes them, so they come first.
+        // Waves take machines from the front of `candidates`. An unfinished rollout may have left some machines on a
+        // revision that never passed all waves. They keep that unproven revision until a wave takes them, so they come
+        // first.
         candidates.sort_by_key(|candidate| !candidate.is_left_behind(&rollout.history));
         let members: Vec<_> = candidates.iter().map(|candidate| self.member(candidate)).collect();
         let sizes: Vec<_> = self.deployment.waves.iter().map(size).collect();

@@ -15,8 +15,9 @@
 //! a *stop* and a *delete* set the desired state. A *restart* and a *pull* are done only once. A pull fetches the
 //! images again.
 //!
-//! A workload is *unmanaged* if no deployment has installed it. A deployment is *taking over* such a workload until its
-//! revision has replaced the unmanaged one.
+//! The *instance* of a workload is what a runtime has created for it, such as a container. A workload is *unmanaged* if
+//! no deployment has installed it. A deployment is *taking over* such a workload until its revision has replaced the
+//! unmanaged one.
 
 use super::{Action, Current, Decision, Order, Outcome, Refusal};
 use crate::record::{CommandRecord, CommandState, Desired, Intent, Origin, Record, Refresh, Time};
@@ -315,14 +316,15 @@ impl Change<'_> {
     /// The desired state that is in force after the order.
     fn state(&self) -> State {
         let ordered = State { generation: self.generation, desired: self.order.desired };
-        // A delete wins even over a newer start or stop. If the delete had arrived first, that order would not have
-        // brought the workload back.
+        // A delete wins even over a newer start or stop, so that the result does not depend on which arrives first. A
+        // start or stop that arrives after the delete does not bring the workload back either.
         if ordered.desired == Desired::Deleted {
             return ordered;
         }
         let kept = self.kept_state();
         // Orders can arrive out of order. If a newer start or stop arrived before this order, the caller passes it in
-        // `newer_state`. It may have found no workload then, so it takes effect now.
+        // `newer_state`. The workload may not have existed when that start or stop arrived, so the start or stop takes
+        // effect now.
         let unmatched = self.order.newer_state.map(|(generation, desired)| State { generation, desired });
         match (kept, unmatched) {
             (Some(kept), Some(unmatched)) if kept.generation > unmatched.generation => kept,
@@ -348,7 +350,8 @@ impl Change<'_> {
         }
     }
 
-    /// [`Record::updated_at`] identifies an order, so it must increase even if the clock is set back.
+    /// The new [`Record::updated_at`]. The reconciler compares that field to detect a newer order, so it must increase
+    /// even if the clock is set back.
     fn time(&self, now: Time) -> Time {
         self.current.record.as_ref().map_or(now, |record| record.updated_at.plus(1).max(now))
     }

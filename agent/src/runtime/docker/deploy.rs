@@ -8,8 +8,9 @@
 //! 4. If it passes its health check period ([`health_check_period`]), the old one is removed. Otherwise the new one is
 //!    removed, and the old one starts again and gets its name back.
 //!
-//! After an interruption the names show how far the update got, and the next call resumes there. If the old container
-//! was not created by an agent, the agent replaces it in the same way, which is called *taking it over*.
+//! After an interruption the names show how far the update got, and the next call resumes there. A container that no
+//! agent has created is *foreign*. The agent replaces a foreign container in the same way, which is called *taking it
+//! over*.
 
 use super::anonymous::AnonymousVolumes;
 use super::containers::{Container, Containers, next_name, previous_name};
@@ -151,6 +152,8 @@ impl ContainerUpdate<'_> {
         };
         let foreign = old.as_ref().filter(|old| takeover::is_foreign(old));
         if foreign.is_some() && is_running && !self.should_run() {
+            // A new container that stays stopped has no health check period. The agent would remove the running foreign
+            // container without knowing that its replacement works.
             return Err(takeover::refusal("a stopped workload has no trial: start it, or use `docker stop` first"));
         }
         let folders = foreign.map(|old| takeover::check(self.spec, old)).transpose()?.unwrap_or_default();
@@ -179,6 +182,7 @@ impl ContainerUpdate<'_> {
             // spec.
             body.host_config.get_or_insert_default().restart_policy = Some(settings::restart_policy(Restart::No));
         }
+        // While this guard is held, the agent does not remove the networks that the new container is about to use.
         let _networks = self.networks.ensure(self.client, self.node, &self.record.id, self.spec).await?;
         let new = self.create_next(body).await?;
         self.anonymous.add(&self.record.id, &self.client.inspect(&new).await?.unwrap_or_default()).await?;
@@ -225,6 +229,8 @@ impl ContainerUpdate<'_> {
         let old = self.client.inspect(&previous.id).await?;
         let is_takeover = old.as_ref().is_some_and(takeover::is_foreign);
         if is_takeover {
+            // The anonymous volumes belong to the foreign container again, so they must not be removed with the
+            // workload.
             self.anonymous.forget(&self.record.id).await;
         }
         // A record that the agent has rebuilt from the containers, as after the loss of its state, lacks `is_update`.

@@ -3,6 +3,10 @@
 //! A *hub* is a mesh that admits other clusters and machines, its *sites*. A *member* is a machine that joins a site,
 //! and counts as part of it. The *site table* lists those that a mesh has admitted. The *terms* of each are its rights
 //! and the public key that admits it, as its PeatPeer states them.
+//!
+//! The table *removes* a site by ending its access, but keeps its record. A removed site is either suspended or
+//! revoked. A *suspended* site has no valid PeatPeer, and can return. A *revoked* site cannot, because its key or
+//! invitation is banned permanently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +37,7 @@ pub struct ClusterState {
     /// Whether that namespace is being deleted.
     pub is_namespace_terminating: bool,
     /// Whether some site might run an earlier release of Peat, which dials only the addresses that the hub announces
-    /// now.
+    /// now. The present release also dials the addresses that have worked before.
     pub has_earlier_sites: bool,
 }
 
@@ -77,6 +81,7 @@ pub fn update(
     wanted: &Sites,
     cluster_state: &ClusterState,
 ) -> Records {
+    // This writes into `hub` whether the mesh admits sites or members, and which restrictions apply to them.
     members::describe(&mut site_table.hub, mesh, joined, wanted);
     site_table.budget = mesh.sites.budget.as_deref().and_then(budget::parse);
     // A new UID of the namespace tells the table that the PeatPeers were restored from a backup. Those may include the
@@ -164,8 +169,8 @@ pub fn hub_status(
 ) -> HubStatus {
     let mut suspended = Vec::new();
     for (name, access) in access {
-        // The table also removes a site whose PeatPeer exists but is rejected. The list leaves such a site out, because
-        // its PeatPeer already shows the reason.
+        // A site is suspended if its PeatPeer is missing or rejected. The list leaves out the second case, because its
+        // PeatPeer already shows the reason.
         let is_rejected = with_peer.contains(name) && site_table.sites.get(name).is_some_and(|site| site.is_removed);
         if *access == Access::Suspended && !is_rejected {
             suspended.push(name.clone());

@@ -1,8 +1,9 @@
 //! Decides how one reconciliation changes the CA of a mesh, its site table, and the state that it keeps as a site of
 //! another hub.
 //!
-//! `decide` does no I/O, because it runs again if the CA's Secret has changed in the meantime. Every replica of the
-//! operator writes that Secret when it answers the certificate request of a site.
+//! One Secret stores all three, and `CertificateAuthority` is its content. `decide` does no I/O, because it runs again
+//! if the write of that Secret conflicts with another. Such conflicts happen because every replica of the operator
+//! writes the Secret when it answers the certificate request of a site.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +50,8 @@ pub(super) struct HubState {
     pub(super) peers_to_create: Vec<PeatPeer>,
     /// Whether some admitted sites have no PeatPeer yet.
     pub(super) lacks_peers: bool,
-    /// Whether the CA is from a backup that is older than its last rotation.
+    /// Whether a site has shown a newer key of this CA than the CA itself has. That happens if the CA was rotated, and
+    /// then restored from an earlier backup.
     pub(super) lacks_newest_key: bool,
     /// The sites that have lost their access by this decision.
     pub(super) losses: Vec<Loss>,
@@ -64,8 +66,9 @@ pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) 
     // admits. A hub admits sites. A mesh that is itself a site admits *members*: machines that count as part of that
     // site.
     let joined = apply_join(authority, inputs);
-    // `trust` is read from the CA, and not from the result of `apply_join`. That result is an error if a new invitation
-    // is refused, but the mesh then remains a site of its present hub.
+    // `trust` has the keys and the certificate that the mesh has from its hub. It is read from `authority`, and not
+    // from the result of `apply_join`. That result is an error if a new invitation is refused, but the mesh then
+    // remains a site of its present hub.
     let trust = authority.federation.joined.present.as_ref().map(|membership| membership.trust.clone());
     let wanted = admission::wanted_sites(listed, authority.federation.site_table.as_ref(), cluster_state);
     let before = authority.federation.site_table.clone().unwrap_or_default();
@@ -91,8 +94,9 @@ fn apply_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Opti
         authority.federation.joined.leave();
         return None;
     };
-    // `lineage` lists the CA's keys through all rotations. The hub certifies the oldest key that the CA still has,
-    // because each later key can be verified from it. One certificate then covers the pods of all those keys.
+    // `lineage` lists the CA's keys through all rotations, each signed by the key before it. The hub certifies the
+    // oldest key that the CA still has. A peer can follow the signatures from there, and so verify a pod's certificate
+    // whichever of those keys has signed it.
     let keys = Keys { lineage: &authority.federation.lineage, signer: authority.oldest_key() };
     let followed = invitation::follow(secret, &authority.federation.joined, &inputs.listed, keys);
     if let Ok(membership) = &followed {

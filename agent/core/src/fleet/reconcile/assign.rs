@@ -1,7 +1,8 @@
 //! Decides which revision a machine is assigned, and whether that needs a new document.
 //!
-//! A revision is *completed* once it has passed all waves of a rollout. The *values* of a machine are those that
-//! `peat-agent machine set` has recorded for the `${machine.KEY}` variables of a spec.
+//! The *terms* of an assignment are the settings that it copies from its deployment. A revision is *completed* once it
+//! has passed all waves of a rollout. The *values* of a machine are those that `peat-agent machine set` has recorded
+//! for the `${machine.KEY}` variables of a spec.
 
 use super::candidate::Candidate;
 use super::{Plan, Planner};
@@ -27,8 +28,8 @@ impl Planner<'_> {
         }
         let id = match wave {
             Some(_) => Some(rollout.release),
-            // The machine's assignment comes from a change that this node lacks. It stays, because the last completed
-            // revision that this node knows may be older than the one on the machine.
+            // The machine's assignment comes from a change that this node lacks. The controller keeps that assignment,
+            // because the last completed revision that this node knows may be older than the one on the machine.
             None if self.follows_lost_change(candidate.machine) => return None,
             None => rollout.history.fallback(installed(candidate)).copied(),
         };
@@ -129,6 +130,7 @@ fn reassign(
     terms.wave = wave.unwrap_or(old.wave);
     terms.change = old.change;
     terms.removals = old.removals;
+    // New values are an ordinary update and no part of an undo, so they wait for disk space and the maintenance window.
     terms.is_undo = old.is_undo && old.values == terms.values;
     // A new soak time matters only to a machine that a wave still waits for.
     let is_soaking = wave.is_some() && !rollout.state.is_complete && candidate.state != MachineState::Healthy;
@@ -145,8 +147,8 @@ fn reassign(
     // the failure.
     let has_failed = candidate.state == MachineState::Failed && old.values == terms.values;
     let must_stay = candidate.state == MachineState::Overridden || has_failed;
-    // The assignment is replaced all the same if its selector no longer matches the machine, because the machine would
-    // otherwise remove the workload.
+    // A machine checks the selector in its assignment against its own labels, and removes the workload if they do not
+    // match. So an assignment with such a selector is replaced in these two cases too.
     if must_stay && old.selects(candidate.agent, &candidate.heartbeat.labels) {
         return None;
     }
