@@ -338,19 +338,22 @@ fn amount(amounts: &Option<Amounts>, name: &str) -> Option<Amount> {
     Amount::parse(amounts.as_ref()?.get(name)?)
 }
 
-/// Whether the pod has the QoS class BestEffort. Only CPU and memory decide the class.
+/// Whether the pod has the QoS class BestEffort. Only CPU and memory decide the class, and its overhead does not.
 fn is_best_effort(pod: &PodSpec) -> bool {
     has_no_request_or_limit(pod, "cpu") && has_no_request_or_limit(pod, "memory")
 }
 
 fn has_no_request_or_limit(pod: &PodSpec, name: &str) -> bool {
-    [Field::Request, Field::Limit].iter().all(|field| effective_amount(pod, name, *field) == Amount::ZERO)
+    [Field::Request, Field::Limit].iter().all(|field| amount_without_overhead(pod, name, *field) == Amount::ZERO)
 }
 
-/// The pod's effective request or limit without the sidecar, which quotas and LimitRanges check. It is the sum of the
-/// containers, or the peak during initialization if that is higher. A pod-level value replaces both, and the pod's
-/// overhead is added.
+/// The pod's effective request or limit without the sidecar, which quotas and LimitRanges check.
 fn effective_amount(pod: &PodSpec, name: &str, field: Field) -> Amount {
+    amount_without_overhead(pod, name, field) + amount(&pod.overhead, name).unwrap_or(Amount::ZERO)
+}
+
+/// The sum of the containers, or the peak during initialization if that is higher. A pod-level value replaces both.
+fn amount_without_overhead(pod: &PodSpec, name: &str, field: Field) -> Amount {
     let of_container =
         |container: &Container| declared_amount(container.resources.as_ref(), name, field).unwrap_or(Amount::ZERO);
     let mut running = Amount::ZERO;
@@ -363,7 +366,6 @@ fn effective_amount(pod: &PodSpec, name: &str, field: Field) -> Amount {
     }
     let containers = pod.containers.iter().map(of_container).fold(running, |sum, amount| sum + amount).max(peak);
     declared_amount(pod.resources.as_ref(), name, field).unwrap_or(containers)
-        + amount(&pod.overhead, name).unwrap_or(Amount::ZERO)
 }
 
 /// The request or the limit for the resource `name`, if it is set.
@@ -393,6 +395,12 @@ mod tests {
 
     fn parse<T: serde::de::DeserializeOwned>(text: &str) -> T {
         serde_yaml::from_str(text).unwrap()
+    }
+
+    #[test]
+    fn overhead_of_a_runtime_class_leaves_a_pod_best_effort() {
+        assert!(is_best_effort(&parse("{containers: [{name: app}], overhead: {cpu: 250m, memory: 120Mi}}")));
+        assert!(!is_best_effort(&parse("{containers: [{name: app, resources: {requests: {cpu: 1m}}}]}")));
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! The patch changes single elements and never replaces a list or the pod. This keeps what other admission plugins
 //! added, and fields that this version of the Kubernetes API types does not know.
 
+use std::ops::{Add as _, Sub as _};
+
 use json_patch::{AddOperation, Patch, PatchOperation, RemoveOperation, jsonptr::PointerBuf};
 use k8s_openapi::{
     api::core::v1::{Container, Pod, PodSpec, ResourceRequirements, VolumeMount},
@@ -47,7 +49,7 @@ pub(super) fn add_sidecar(
         ops.push(add(&["spec", "initContainers"], json!([])));
     }
     if let (Some(of_pod), Some(of_sidecar)) = (spec.and_then(|s| s.resources.as_ref()), &container.resources) {
-        ops.extend(raise_pod_resources(of_pod, of_sidecar));
+        ops.extend(change_pod_resources(&mut of_pod.clone(), of_sidecar, Amount::add));
     }
     // The sidecar starts first, so that the pod's own init containers can use the API too.
     ops.push(add(&["spec", "initContainers", "0"], json!(container)));
@@ -71,11 +73,15 @@ pub(super) fn add_sidecar(
     Patch(ops)
 }
 
-/// Removes the sidecar and its volumes. Returns the resulting pod, and the patch that does the same.
+/// Removes the sidecar, its volumes, and its share of the pod-level resources. Returns the resulting pod, and the patch that does the same.
 pub(super) fn remove_sidecar(pod: &Pod) -> (Pod, Patch) {
     let mut pod = pod.clone();
     let mut ops = Vec::new();
-    if let Some(PodSpec { init_containers, volumes, .. }) = &mut pod.spec {
+    if let Some(PodSpec { init_containers, volumes, resources, .. }) = &mut pod.spec {
+        let container = init_containers.iter().flatten().find(|container| container.name == sidecar::CONTAINER);
+        if let (Some(of_pod), Some(of_sidecar)) = (resources, container.and_then(|it| it.resources.as_ref())) {
+            ops.extend(change_pod_resources(of_pod, of_sidecar, Amount::sub));
+        }
         ops.extend(remove_all("initContainers", init_containers, |container| container.name == sidecar::CONTAINER));
         ops.extend(remove_all("volumes", volumes, |volume| is_sidecar_volume(&volume.name)));
     }
@@ -118,21 +124,27 @@ fn evictable_volumes(pod: &Pod, template: &SidecarTemplate<'_>) -> String {
     names.join(",")
 }
 
-/// Adds the sidecar's requests and limits to the pod-level ones in `spec.resources`.
+/// Adds the sidecar's requests and limits to the pod-level ones in `spec.resources`, or subtracts them, as `change`
+/// does. Changes `pod`, and returns the operations that do the same.
 ///
 /// The API server rejects a pod whose containers together request more than `spec.resources`. It has already set
 /// missing pod-level requests to the sum of the existing containers, which leaves nothing for the sidecar.
-fn raise_pod_resources(pod: &ResourceRequirements, sidecar: &ResourceRequirements) -> Vec<PatchOperation> {
+fn change_pod_resources(
+    pod: &mut ResourceRequirements,
+    sidecar: &ResourceRequirements,
+    change: fn(Amount, Amount) -> Amount,
+) -> Vec<PatchOperation> {
     let mut ops = Vec::new();
     for (field, amounts, preferred, fallback) in [
-        ("requests", &pod.requests, &sidecar.requests, &sidecar.limits),
-        ("limits", &pod.limits, &sidecar.limits, &sidecar.requests),
+        ("requests", &mut pod.requests, &sidecar.requests, &sidecar.limits),
+        ("limits", &mut pod.limits, &sidecar.limits, &sidecar.requests),
     ] {
-        for (name, amount) in amounts.iter().flatten() {
+        for (name, quantity) in amounts.iter_mut().flatten() {
             // If the sidecar has only a request or only a limit for this resource, that one stands for both.
-            let more = [preferred, fallback].into_iter().flatten().find_map(|all| Amount::parse(all.get(name)?));
-            if let (Some(amount), Some(more)) = (Amount::parse(amount), more) {
-                ops.push(add(&["spec", "resources", field, name], json!(Quantity::from(amount + more))));
+            let share = [preferred, fallback].into_iter().flatten().find_map(|all| Amount::parse(all.get(name)?));
+            if let (Some(amount), Some(share)) = (Amount::parse(quantity), share) {
+                *quantity = Quantity::from(change(amount, share));
+                ops.push(add(&["spec", "resources", field, name], json!(quantity)));
             }
         }
     }

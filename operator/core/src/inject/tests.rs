@@ -332,10 +332,14 @@ fn copied_pod_keeps_its_sidecar_without_the_mesh() {
 #[test]
 fn restored_pod_gets_the_sidecar_of_the_mesh_that_has_the_name_now() {
     let coast: Namespace<'_> = ("coast", &[], &[]);
-    let fresh = patched(&pod_requesting("harbour"), &mutate_in(coast, &pod_requesting("harbour")));
-    let uid = fresh["metadata"]["labels"]["peat.mesh/mesh-uid"].as_str().unwrap();
-    let restored: Value = serde_json::from_str(&fresh.to_string().replace(uid, "earlier")).unwrap();
-    assert_eq!(patched(&restored, &mutate_in(coast, &restored)), fresh);
+    let mut with_resources = pod_requesting("harbour");
+    with_resources["spec"]["resources"] = json!({"requests": {"cpu": "100m"}, "limits": {"memory": "1Gi"}});
+    for plain in [pod_requesting("harbour"), with_resources] {
+        let fresh = patched(&plain, &mutate_in(coast, &plain));
+        let uid = fresh["metadata"]["labels"]["peat.mesh/mesh-uid"].as_str().unwrap();
+        let restored: Value = serde_json::from_str(&fresh.to_string().replace(uid, "earlier")).unwrap();
+        assert_eq!(patched(&restored, &mutate_in(coast, &restored)), fresh);
+    }
 }
 
 #[test]
