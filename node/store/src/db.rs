@@ -44,7 +44,7 @@ use std::io;
 use std::ops::Bound;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tracing::{error, info};
 
@@ -93,6 +93,8 @@ pub(crate) struct FjallStore {
     /// The device and inode of the lock file that fjall keeps open. `is_displaced` compares them with those of the file
     /// that is in the folder now.
     lock_file: Option<(u64, u64)>,
+    /// The number that the folder's file `high-water` had when this process last read or wrote it.
+    high_water: AtomicU64,
     pub(crate) database: Database,
     pub(crate) rows: Keyspace,
     pub(crate) history: Keyspace,
@@ -167,6 +169,7 @@ impl FjallStore {
             is_format_raised: AtomicBool::new(false),
             folder: folder.to_owned(),
             lock_file: lock_file(folder).ok(),
+            high_water: AtomicU64::new(high_water::read(folder)),
             rows: keyspace(Space::Rows)?,
             history: keyspace(Space::History)?,
             log: keyspace(Space::Log)?,
@@ -265,6 +268,24 @@ impl FjallStore {
     /// Whether somebody has removed or replaced the folder. Writes to the open files then still succeed, but no later
     /// process finds them. False if the disk cannot tell.
     pub(crate) fn is_displaced(&self) -> bool {
+        self.has_other_lock_file() || self.has_older_high_water()
+    }
+
+    /// Records `last` in the folder's file `high-water`. The store works without that file, so a failure is ignored.
+    pub(crate) fn write_high_water(&self, last: Seq) {
+        if high_water::write(&self.folder, last).is_ok() {
+            self.high_water.store(last, Ordering::Release);
+        }
+    }
+
+    /// `cp` and `rsync` can put an older copy into the folder and leave the lock file as it is. A missing or damaged
+    /// `high-water` reads as 0, and proves nothing.
+    fn has_older_high_water(&self) -> bool {
+        let expected = self.high_water.load(Ordering::Acquire);
+        (1..expected).contains(&high_water::read(&self.folder))
+    }
+
+    fn has_other_lock_file(&self) -> bool {
         match (self.lock_file, lock_file(&self.folder)) {
             (None, _) => false,
             (Some(opened), Ok(found)) => found != opened,

@@ -462,9 +462,8 @@ impl Store for DiskStore {
             return Ok(self.last_seq());
         }
         let failed = |source: Source| StoreError::Commit { rows: writes.len(), source };
-        if self.is_displaced() {
-            return Err(failed(Box::new(Displaced)));
-        }
+        // A commit to an older copy would raise its sequence number, and so hide the loss from the next start.
+        self.check_in_place().map_err(|error| failed(Box::new(error)))?;
         if self.needs_reopening() {
             // A failed commit reopens the database at once. If the database is unusable here, either that attempt has
             // failed, or a background thread of fjall has failed.
@@ -497,7 +496,9 @@ impl Store for DiskStore {
             // Two files record the last sequence number, so that the next start can detect lost commits. The file in
             // the store's directory reveals a journal that has lost its end. The file outside it reveals a store that
             // was replaced by an older copy.
-            high_water::write(&self.folder, last);
+            if let Some(db) = &*self.db.read().unwrap_or_else(PoisonError::into_inner) {
+                db.write_high_water(last);
+            }
             self.high_water.write(last);
         }
         self.incarnations.committed(before + 1);

@@ -17,9 +17,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The name of the file, in the store and in the data directory.
 pub const FILE: &str = "high-water";
 
-/// The store works without the file, so errors are ignored.
-pub(crate) fn write(folder: &Path, last: Seq) {
-    let _ = open(folder).and_then(|file| write_to(&file, last));
+pub(crate) fn write(folder: &Path, last: Seq) -> io::Result<()> {
+    write_to(&open(folder)?, last)
 }
 
 fn open(folder: &Path) -> io::Result<File> {
@@ -42,7 +41,7 @@ impl InDataDir {
         Self { data_dir: data_dir.to_owned(), file: OnceLock::new() }
     }
 
-    /// Errors are ignored, as in [`write()`].
+    /// The store works without the file, so errors are ignored.
     pub(crate) fn write(&self, last: Seq) {
         if self.file.get().is_none()
             && let Ok(file) = open(&self.data_dir)

@@ -50,6 +50,10 @@ impl PutCount {
     /// Call this when `content` is durable. The count only adds a report, so errors are ignored.
     pub(super) fn add(&self, folder: &Path, content: Id) {
         let mut count = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // Somebody has replaced the folder under this process. A new count would hide that from the next start.
+        if is_outdated(folder) {
+            return;
+        }
         *count = count.saturating_add(1);
         let _ = record(folder, LastPut { count: *count, content });
     }
@@ -104,6 +108,8 @@ mod tests {
                 File::create(folder.join(Id([2; 16]).to_string())).unwrap();
             }
             assert_eq!(is_outdated(&folder), !has_count && !has_content, "{has_count} {has_content}");
+            PutCount::read(&folder).add(&folder, Id([3; 16]));
+            assert_eq!(is_outdated(&folder), !has_count && !has_content, "after a further put");
         }
     }
 }

@@ -40,6 +40,10 @@ impl Exchange {
                 self.change_origin(id, Origin::Put);
             } else if content.held.is_some() {
                 self.catalog.changed.insert(id);
+            } else if !self.drains.is_empty() && self.catalog.damaged.contains(&id) {
+                // The node cannot open this content, but its file may be intact and the only copy. The drain fails
+                // unless the request finds another one.
+                self.catalog.update(id, |content| content.is_requested = true);
             }
         }
         self.pass = Some(pass);

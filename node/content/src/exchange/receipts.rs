@@ -189,8 +189,8 @@ impl Exchange {
         }
         let copy = match confirmed_by {
             Some(conn) if is_given_up => FileCopy::At(conn),
-            // Also if it is damaged.
-            None if is_unconfirmed && content.held.is_some() => FileCopy::Missing,
+            // Also if it is damaged, or cannot be opened.
+            None if is_unconfirmed && (content.held.is_some() || awaits_repair) => FileCopy::Missing,
             Some(_) | None => FileCopy::NotNeeded,
         };
         let confirmed_by = if is_unconfirmed || is_given_up { confirmed_by } else { None };

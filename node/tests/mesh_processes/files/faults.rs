@@ -152,6 +152,42 @@ async fn drain_fails_for_a_damaged_file_that_no_peer_has_until_it_is_deleted() {
 }
 
 #[tokio::test]
+async fn drain_fails_for_a_file_that_the_node_cannot_open_until_a_peer_has_it() {
+    for mode in ["wanted", "all"] {
+        let mut writer = node(mode, &[], &[]).await;
+        put(&writer, "chart", b"depths", &[]);
+        writer.kill();
+        // Root may open any file, so a header that cannot be read stands for one of another user.
+        fs::write(&stored(&writer)[0], [0; 100]).unwrap();
+        writer.start(&[]).await;
+        let keeper = node("all", &[&writer], &[]).await;
+        wait_until_damage_blocks_a_drain(&writer).await;
+        put(&keeper, "chart", b"depths", &[]);
+        run(&mut command(&writer, &["drain", "--timeout", "60"]));
+    }
+}
+
+#[tokio::test]
+async fn node_acknowledges_no_write_after_an_older_database_is_copied_over_its_own() {
+    let mut writer = node("wanted", &[], &[]).await;
+    let store = writer.data().join("store");
+    let copy = writer.dir().join("copy");
+    writer.put("logs", "one", "{}").await;
+    writer.signal("STOP");
+    run(Command::new("cp").arg("-a").args([&store, &copy]));
+    writer.signal("CONT");
+    writer.put("logs", "two", "{}").await;
+    writer.signal("STOP");
+    run(Command::new("cp").arg("-aT").args([&copy, &store]));
+    writer.signal("CONT");
+
+    refusal(command(&writer, &["doc", "put", "logs", "three", "{}"]));
+    assert_eq!(writer.wait_for_exit().await, Some(1));
+    writer.start(&[]).await;
+    assert!(reports_loss(&writer));
+}
+
+#[tokio::test]
 async fn drain_of_a_keeper_fails_for_its_damaged_copy_until_a_peer_has_the_file() {
     let mut keeper = node("all", &[], &[]).await;
     let mut writer = node("wanted", &[&keeper], &[]).await;

@@ -143,7 +143,7 @@ fn flipped_bit_of_the_framing_costs_nothing() {
 fn unfinished_batch_is_not_damage() {
     let killed = Killed::with_rows_of(3000);
     // The last of the six writes was not acknowledged.
-    crate::high_water::write(&killed.data.path().join(FOLDER), 5);
+    crate::high_water::write(&killed.data.path().join(FOLDER), 5).unwrap();
     let last = killed.batches.last().unwrap();
     for end in [last.start + 1, last.start + 13, last.start + 600, last.end - 13, last.end - 1] {
         let (found, quarantined, _) = killed.open_with(&killed.bytes[..end]);
