@@ -154,7 +154,9 @@ impl ContainerUpdate<'_> {
         if foreign.is_some() && is_running && !self.should_run() {
             // A new container that stays stopped has no health check period. The agent would remove the running foreign
             // container without knowing that its replacement works.
-            return Err(takeover::refusal("a stopped workload has no trial: start it, or use `docker stop` first"));
+            return Err(takeover::refusal(
+                "a stopped workload has no health check period: start it, or use `docker stop` first",
+            ));
         }
         let folders = foreign.map(|old| takeover::check(self.spec, old)).transpose()?.unwrap_or_default();
         volumes::create(self.client, self.node, self.nfs, self.record, self.spec, &folders).await?;
