@@ -3,6 +3,7 @@
 use anyhow::Result;
 use peat_cluster::{Cluster, EnvtestOptions, wait_for};
 use peat_test_kit::shell;
+use peat_tests::CHART;
 use peat_tests::envtest::TIMEOUT;
 use peat_tests::envtest::operator::RunningOperator;
 use serde_json::{Value, json};
@@ -30,10 +31,44 @@ async fn apply_status(cluster: &Cluster, object: &Value) -> Result<String> {
     cluster.kubectl_with_input(apply, &patch.to_string()).await
 }
 
+/// Acts as the operator's ServiceAccount, with the chart's role and policy.
+async fn operator_may_patch_only_managed_fields(cluster: &Cluster, objects: &[Value]) -> Result<()> {
+    // Unlike the operator, kubectl reads the object first.
+    cluster.kubectl(["create", "role", "get", "--verb=get", &format!("--resource={KINDS}")]).await?;
+    cluster.kubectl(["create", "rolebinding", "get", "--role=get", "--serviceaccount=default:peat-operator"]).await?;
+    for object in objects {
+        let name = format!("{}/{}", object["kind"].as_str().unwrap(), object["metadata"]["name"].as_str().unwrap());
+        let patch = async |change: &Value| {
+            let user = "--as=system:serviceaccount:default:peat-operator";
+            cluster.kubectl(["patch", &name, "--type=merge", "--dry-run=server", user, &format!("-p={change}")]).await
+        };
+        let spec = match object["kind"].as_str() {
+            Some("PeatPeer") => json!({ "external": { "addresses": ["127.0.0.1:2"] } }),
+            _ => json!({ "paused": true }),
+        };
+        let metadata = [
+            json!({ "labels": { "a": "2" } }),
+            json!({ "annotations": { "a": "2" } }),
+            json!({ "finalizers": ["a.invalid/b"] }),
+        ];
+        for change in metadata.map(|it| json!({ "metadata": it })).into_iter().chain([json!({ "spec": spec })]) {
+            wait_for(TIMEOUT, "the refusal", async || match patch(&change).await {
+                Err(error) if format!("{error:#}").contains("only the managed fields") => Ok(()),
+                other => Err(format!("{name} {change}: {other:?}")),
+            })
+            .await?;
+        }
+        patch(&json!({ "metadata": { "managedFields": [object["metadata"]["managedFields"][0]] } })).await?;
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_of_v1_are_reconciled_and_outlast_a_rollback_of_the_definitions() -> Result<()> {
     let cluster = Cluster::envtest(EnvtestOptions::default()).await?;
+    let templates = ["--show-only=templates/rbac.yaml", "--show-only=templates/managed-fields.yaml"];
     let operator = RunningOperator::start(&cluster).await?;
+    cluster.apply(&cluster.helm(["template", "peat-operator", CHART].iter().chain(&templates)).await?).await?;
     let mesh = json!({ "name": "coast" });
     let site = json!({ "type": "External", "meshRef": { "namespace": "default", "name": "coast" }, "external": { "endpointID": ENDPOINT, "addresses": ["127.0.0.1:1"] } });
     let delivery = json!({ "meshRef": mesh, "artifact": "apps/web:1", "sites": {} });
@@ -66,6 +101,7 @@ async fn objects_of_v1_are_reconciled_and_outlast_a_rollback_of_the_definitions(
         assert!(owned["f:a"].is_object() && owned["f:b"].is_object(), "{labeller}");
         assert!(entries.iter().any(|entry| entry["manager"] == "kubectl"), "{entries:?}");
     }
+    operator_may_patch_only_managed_fields(&cluster, &before).await?;
     operator.stop().await?;
     let late = object("v1", "PeatMesh", "late", &json!({}));
     cluster.kubectl_with_input(["apply", "--server-side", "-f", "-"], &late.to_string()).await?;

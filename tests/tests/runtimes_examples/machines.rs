@@ -39,6 +39,8 @@ impl Site {
         let mut user = shell();
         user.run(&format!("cd && PATH={}:$PATH", program("peat-node").with_file_name("").display()));
         machine::package(&mut user, &nfpm, "root");
+        // No version of another project's package of this name may count as an upgrade.
+        user.run("dpkg --compare-versions $(dpkg-deb --field root/peat-node_*.deb Version) gt 999");
         user.run("cd root");
         let mut root = shell();
         let flags = "--bind ~/root:/root --bind ~/docker.sock:/run/docker.sock";
