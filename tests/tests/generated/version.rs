@@ -3,7 +3,7 @@
 use peat_test_kit::shell::read;
 use regex::Regex;
 
-const COPIES: [&str; 14] = [
+const COPIES: [&str; 13] = [
     "Dockerfile",
     "README.md",
     "charts/peat-agent/Chart.yaml",
@@ -14,7 +14,6 @@ const COPIES: [&str; 14] = [
     "clients/python/pyproject.toml",
     "clients/typescript/package.json",
     "docs/kubernetes/node-chart.md",
-    "docs/workloads/peat-agent.md",
     "examples/README.md",
     "examples/compose.yaml",
     "examples/peat-agent.compose.yaml",
