@@ -1,6 +1,6 @@
 //! The CRDs serve `v1` beside `v1alpha1`, and can still be rolled back to those of `753cf511`.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use peat_cluster::{Cluster, EnvtestOptions, wait_for};
 use peat_test_kit::shell;
 use peat_tests::CHART;
@@ -37,13 +37,14 @@ async fn operator_may_patch_only_managed_fields(cluster: &Cluster, objects: &[Va
     cluster.kubectl(["create", "role", "get", "--verb=get", &format!("--resource={KINDS}")]).await?;
     cluster.kubectl(["create", "rolebinding", "get", "--role=get", "--serviceaccount=default:peat-operator"]).await?;
     for object in objects {
-        let name = format!("{}/{}", object["kind"].as_str().unwrap(), object["metadata"]["name"].as_str().unwrap());
+        let kind = object["kind"].as_str().context("no kind")?;
+        let name = format!("{kind}/{}", object["metadata"]["name"].as_str().context("no name")?);
         let patch = async |change: &Value| {
             let user = "--as=system:serviceaccount:default:peat-operator";
             cluster.kubectl(["patch", &name, "--type=merge", "--dry-run=server", user, &format!("-p={change}")]).await
         };
-        let spec = match object["kind"].as_str() {
-            Some("PeatPeer") => json!({ "external": { "addresses": ["127.0.0.1:2"] } }),
+        let spec = match kind {
+            "PeatPeer" => json!({ "external": { "addresses": ["127.0.0.1:2"] } }),
             _ => json!({ "paused": true }),
         };
         let metadata = [
