@@ -285,11 +285,12 @@ impl Target {
     }
 }
 
-/// Prepares a statement for the table `name`. Unless the table is locked, a failure means that it has other columns.
+/// Prepares a statement for the table `name`. If the server refuses it, and not for a lock, the table has other columns.
 async fn prepare_for_table(client: &Client, name: &str, statement: &str) -> Result<Statement> {
     client.prepare(&statement.replace("TABLE_NAME", name)).await.map_err(|error| {
+        let is_refused = error.as_db_error().is_some();
         let error = anyhow::Error::new(error);
-        if is_locked(&error) {
+        if !is_refused || is_locked(&error) {
             return error;
         }
         error.context(format!("{name} does not have the columns of an export: name a new table"))
