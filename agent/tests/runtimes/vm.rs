@@ -114,7 +114,8 @@ impl Libvirt {
 
     fn vm_beside(&self, mesh: MeshSource) -> Vm {
         let (uri, dir) = (self.uri(), self.folder().join("vm"));
-        let (acceleration, health_check_period) = (Acceleration::Auto, Duration::from_secs(1));
+        let acceleration = Acceleration::Auto;
+        let health_check_period = Duration::from_secs(1);
         Vm::new(Config { uri, node_id: "node".to_owned(), dir, acceleration, mesh: mesh.into(), health_check_period })
             .with_stop_grace(Duration::from_secs(1))
     }

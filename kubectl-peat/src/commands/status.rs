@@ -146,7 +146,7 @@ impl Status {
     }
 }
 
-/// Whether a peer is a pod that has not registered yet. Sites and external nodes do not count.
+/// Whether a peer is a pod that has not registered yet, or was rejected. Sites and external nodes do not count.
 fn has_not_joined(peer: &&PeatPeer) -> bool {
     let phase = peer.status.as_ref().and_then(|status| status.phase);
     peer.spec.kind == PeerType::Pod && phase != Some(PeerPhase::Registered)

@@ -92,6 +92,8 @@ fn parse_node(word: &str, nodes: usize) -> Result<usize, String> {
     }
 }
 
+/// Whether each of `nodes` is an end of the link.
+///
 /// So two nodes select the link between them, one selects all its links, and none selects every link.
 fn ends_at_all((one, other): Link, nodes: &[usize]) -> bool {
     nodes.iter().all(|node| *node == one || *node == other)
