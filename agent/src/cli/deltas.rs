@@ -2,7 +2,7 @@
 
 use super::headquarters::Headquarters;
 use super::manifest::Sources;
-use super::with_images::note;
+use super::with_images::{note, temporary_folder};
 use super::{CommandError, system};
 use crate::runtime::mesh::{delta, packing};
 use crate::runtime::system::PACKAGED;
@@ -30,7 +30,7 @@ pub(super) async fn put(
             deployment.history.iter().filter(|it| completed.contains(&it.id) || deployment.revision() == Some(it));
         earlier.extend(may_run.filter_map(|it| system::stored(headquarters, view, name, it)));
     }
-    let temporary = tempfile::tempdir()?;
+    let temporary = temporary_folder()?;
     for (binary, file) in new.binaries() {
         let Some(path) = sources.files.get(file) else { continue };
         let mut bases = vec![Path::new(PACKAGED).join(binary)];

@@ -55,8 +55,10 @@ pub(super) async fn put(
         match (&mut workload.spec.get_or_insert_default().spec, &before) {
             (Some(OneSpec::Container(container)), _) => container.image = images.put(&container.image, "").await?,
             (Some(OneSpec::Compose(compose)), Spec::Compose(spec)) => {
-                let mut inline = tempfile::Builder::new().suffix(".yaml").tempfile_in(&temporary)?;
-                inline.write_all(spec.yaml.as_bytes())?;
+                let unwritable = |source| CommandError::Write { path: temporary.path().to_owned(), source };
+                let mut inline =
+                    tempfile::Builder::new().suffix(".yaml").tempfile_in(&temporary).map_err(unwritable)?;
+                inline.write_all(spec.yaml.as_bytes()).map_err(unwritable)?;
                 let path = sources.projects.get(&workload.id).map_or_else(|| inline.path(), PathBuf::as_path);
                 let found =
                     service_images(spec, path, |services| note(format_args!("building {}", services.join(", "))));
@@ -74,8 +76,10 @@ pub(super) async fn put(
 }
 
 /// A folder that is also removed when a signal ends the command, whose own thread may be busy then.
-fn temporary_folder() -> io::Result<TempDir> {
-    let folder = tempfile::tempdir()?;
+pub(super) fn temporary_folder() -> Result<TempDir, CommandError> {
+    let folder = tempfile::tempdir().map_err(|error| {
+        CommandError::Failed(format!("create a temporary directory: {error}; set TMPDIR to one that you may write"))
+    })?;
     let stop = on_signals(AbortOn::AnySignal)?.stop;
     let path = folder.path().to_owned();
     tokio::spawn(async move {

@@ -145,6 +145,10 @@ fn temporary<T>(create: impl Fn(PathBuf) -> io::Result<T>) -> io::Result<T> {
     create(env::temp_dir()).or_else(|error| create(data).map_err(|_| error))
 }
 
+fn no_temporary_directory(error: io::Error) -> CommandError {
+    CommandError::Failed(format!("create a temporary directory: {error}; set TMPDIR to one that you may write"))
+}
+
 /// A client for the node that the flags name. It connects at the first call.
 fn connect(args: &ClientArgs) -> Result<Client, CommandError> {
     let ClientArgs { api, api_ca, api_cert, api_key, api_token_file, output: _, timeout } = args;

@@ -411,3 +411,11 @@ fn example_files_configure_a_node() {
         assert_eq!(variables.is_empty(), printed.contains("files: wanted"), "{printed}");
     }
 }
+
+#[test]
+fn missing_temporary_directory_is_named_as_the_cause() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = peat_node(&["dev"]).env("TMPDIR", folder.path().join("absent")).output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("set TMPDIR"), "{error}");
+}

@@ -1,7 +1,7 @@
 //! The processes of `peat-node dev`. They end, and their data is removed, when the mesh is dropped.
 
 use super::{Link, all_links};
-use crate::commands::{CommandError, peers};
+use crate::commands::{CommandError, no_temporary_directory, peers};
 use peat_client::{Client, Options};
 use peat_node_identity::{Identity, SharedKey};
 use peat_proto::sidecar::peat::node::v1::FirstSync;
@@ -108,7 +108,7 @@ pub(super) struct Mesh {
 impl Mesh {
     /// Returns when each node is connected to each other one, and has done its initial sync.
     pub(super) async fn start(count: usize, first_port: Option<u16>) -> Result<Self, CommandError> {
-        let folder = tempfile::Builder::new().prefix("peat-dev-").tempdir()?;
+        let folder = tempfile::Builder::new().prefix("peat-dev-").tempdir().map_err(no_temporary_directory)?;
         let key = SharedKey::random_line();
         let mut nodes = Vec::new();
         for (number, offset) in (1..=count).zip(0..) {

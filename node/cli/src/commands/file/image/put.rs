@@ -3,7 +3,7 @@
 use super::super::put::{send_file, unreadable, warn_of_targets};
 use super::resolve;
 use crate::commands::output::{Printer, note};
-use crate::commands::{CommandError, connect};
+use crate::commands::{CommandError, connect, no_temporary_directory};
 use crate::{ClientArgs, SendArgs};
 use peat_cli::output::size;
 use peat_client::Client;
@@ -42,7 +42,7 @@ pub(super) async fn archive(
         let _ = writeln!(io::stderr(), "reading the archive");
     }
     // A signal drops this, but does not end the thread that reads.
-    let temporary = crate::commands::temporary(tempfile::tempdir_in)?;
+    let temporary = crate::commands::temporary(tempfile::tempdir_in).map_err(no_temporary_directory)?;
     let work = temporary.path().to_owned();
     let read = move || read_images(&path, &work).map_err(unreadable(&path));
     let (images, _archive) = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
