@@ -14,18 +14,20 @@ pub struct Release {
     programs: &'static [&'static str],
 }
 
-const ALL_PROGRAMS: &[&str] = &["peat-node", "peat-agent", "peat-operator", "kubectl-peat"];
-
 /// The last release without sites.
 pub const BEFORE_SITES: Release = Release { commit: "4a55359", programs: &["peat-node", "peat-operator"] };
 /// The first release with sites. Its `drain` can succeed without a copy.
 pub const FIRST_WITH_SITES: Release = Release { commit: "f2beaf90", programs: &["peat-node"] };
 /// The last release that cannot upgrade itself.
-pub const BEFORE_UPGRADES: Release = Release { commit: "26ef62f5", programs: ALL_PROGRAMS };
+pub const BEFORE_UPGRADES: Release =
+    Release { commit: "26ef62f5", programs: &["peat-node", "peat-agent", "peat-operator", "kubectl-peat"] };
 /// The newest release.
-pub const LAST: Release = Release { commit: "753cf511", programs: ALL_PROGRAMS };
+pub const LAST: Release = Release {
+    commit: "753cf511",
+    programs: &["peat-node", "peat-agent", "peat-operator", "kubectl-peat", "peat-bridge"],
+};
 
-/// All releases share one build folder, and select the same packages, so that cargo compiles most dependencies once.
+/// All releases share one build folder, and select the same packages as far as they have them, so that cargo compiles most dependencies once.
 /// Cargo tells their own crates apart only by the times of the files, so these are unpacked while the lock is held.
 /// The programs only have to run, so the profiles at the end of `Cargo.toml` are removed.
 const BUILD: &str = r#"
@@ -35,7 +37,8 @@ const BUILD: &str = r#"
     sed -i '/^\[profile\./,$d' Cargo.toml
     cargo build --quiet --locked --target-dir ../peat-build \
       --config profile.dev.debug=false --config profile.dev.debug-assertions=false --config profile.dev.incremental=false \
-      --package peat-node --package peat-agent --package peat-operator --package kubectl-peat $(printf ' --bin %s' "$@")
+      --package peat-node --package peat-agent --package peat-operator --package kubectl-peat \
+      $(test ! -d bridge || echo --package peat-bridge) $(printf ' --bin %s' "$@")
     for program; do install -s -D -t bin "../peat-build/debug/$program"; done"#;
 
 impl Release {

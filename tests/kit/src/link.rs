@@ -68,17 +68,26 @@ pub struct Link {
 impl Link {
     /// Connects the node at the port `four` of 127.0.0.1 with that at the port `six` of `::1`.
     pub async fn join(four: u16, six: u16, seed: u64) -> Self {
-        let near = Arc::new(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap());
-        let far = Arc::new(UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).await.unwrap());
+        let near = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap().into_std().unwrap();
+        let far = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).await.unwrap().into_std().unwrap();
+        Self::between((near, (Ipv4Addr::LOCALHOST, four).into()), (far, (Ipv6Addr::LOCALHOST, six).into()), seed)
+    }
+
+    /// Connects two nodes, each given by its address and a socket that reaches it. The sockets may be in different network
+    /// namespaces.
+    pub fn between(near: (std::net::UdpSocket, SocketAddr), far: (std::net::UdpSocket, SocketAddr), seed: u64) -> Self {
+        let address = near.0.local_addr().unwrap();
+        let [near, far] = [near, far].map(|(socket, node)| {
+            socket.set_nonblocking(true).unwrap();
+            (Arc::new(UdpSocket::from_std(socket).unwrap()), node)
+        });
         let (conditions, watch) = watch::channel(Conditions::GOOD);
-        let four = (Arc::clone(&near), SocketAddr::from((Ipv4Addr::LOCALHOST, four)));
-        let six = (Arc::clone(&far), SocketAddr::from((Ipv6Addr::LOCALHOST, six)));
         let there = Arc::new(Traffic::default());
         let back = Arc::new(Traffic::default());
         let mut directions = JoinSet::new();
-        directions.spawn(Direction::new(four.clone(), six.clone(), &watch, &there, seed).run());
-        directions.spawn(Direction::new(six, four, &watch, &back, seed ^ u64::MAX).run());
-        Self { conditions, near: near.local_addr().unwrap(), there, back, _directions: directions }
+        directions.spawn(Direction::new(near.clone(), far.clone(), &watch, &there, seed).run());
+        directions.spawn(Direction::new(far, near, &watch, &back, seed ^ u64::MAX).run());
+        Self { conditions, near: address, there, back, _directions: directions }
     }
 
     pub fn set(&self, conditions: Conditions) {

@@ -17,10 +17,11 @@ build_packages() (
   done
 )
 
-# create_machine DEBIAN copies these files, and enters control groups that the sandbox removes.
-# systemd-nspawn creates its own groups below them.
-create_machine() {
-  cp -a "$1" ~/machine || return
+# create_machine DEBIAN copies these files, and prepares this shell for power_on.
+create_machine() { cp -a "$1" ~/machine && enter_control_groups; }
+
+# The sandbox removes these groups, and systemd-nspawn creates its own below them.
+enter_control_groups() {
   for group in /sys/fs/cgroup/{.,systemd,unified}/"${HOME##*/}"; do
     test ! -e "${group%/*}/cgroup.procs" || { mkdir -p "$group" && echo 0 >"$group/cgroup.procs"; }
   done
