@@ -25,7 +25,7 @@ test-kind: ## the suites that need Kubernetes, on three nodes of kind; PEAT_KIND
 	PEAT_CLUSTER=kind cargo xtask test $(REPEAT) --only pods --only chart --only control-plane
 
 # The parts of `test-long`. Each is a job of .github/workflows/nightly.yml.
-LONG = test-all test-node-faults test-pod-faults test-many-sites test-simulator test-newest-kubernetes \
+LONG = test-all test-node-faults test-pod-faults test-many-sites test-voyage test-simulator test-newest-kubernetes \
   test-kind test-oldest-kind test-cgroup2 test-newest-postgres test-release
 .PHONY: $(LONG)
 
@@ -33,6 +33,7 @@ LONG = test-all test-node-faults test-pod-faults test-many-sites test-simulator 
 SOAK = 1h
 KILLS = 1000
 CHAOS_SECONDS = 600
+VOYAGE_SECONDS = 3600
 STORE_STEPS = 100
 NODES = 1000
 SITES = 200
@@ -50,7 +51,7 @@ test-long: ## hours of tests; a part that fails does not stop the others
 
 test-long-small: ## each part of `test-long` once, at small sizes
 	$(MAKE) test-long SOAK=2m KILLS=50 FLIPS=60 CHAOS_SECONDS=60 STORE_STEPS=10 NODES=100 SITES=20 SEEDS=5 MISHAP_SEEDS=50 \
-	  FLEET_SEEDS=3 MODEL_PERCENT=100 REPEAT=
+	  FLEET_SEEDS=3 VOYAGE_SECONDS=0 MODEL_PERCENT=100 REPEAT=
 
 test-all: ## `make test` with the long tests
 	cargo xtask test --long
@@ -68,6 +69,9 @@ test-pod-faults: ## chaos in a cluster, and random edits of stores
 test-many-sites: ## a hub with hundreds of sites
 	PEAT_DELIVERY_SITES=$(NODES) cargo xtask test --only control-plane --filter many_sites
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
+
+test-voyage: ## the whole product, from 753cf511 to this build, through mishaps
+	PEAT_VOYAGE_SECS=$(VOYAGE_SECONDS) cargo xtask test --only pods --filter voyage::
 
 test-simulator: ## new seeds and large meshes
 	PEAT_FLEET_SEEDS=$(FLEET_SEEDS) cargo xtask test --only unit --filter all_machines_end

@@ -20,6 +20,7 @@ jobs:
           - test-node-faults
           - test-pod-faults
           - test-many-sites
+          - test-voyage
           - test-simulator
           - test-newest-kubernetes
           - test-kind

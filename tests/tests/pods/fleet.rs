@@ -5,6 +5,7 @@ pub(crate) mod deliveries;
 mod policies;
 mod site_faults;
 pub(crate) mod sites;
+mod voyage;
 
 use std::path::Path;
 

@@ -1,0 +1,99 @@
+//! What goes wrong on the voyage. Each mishap ends as it would at sea, without a step at a site.
+
+use anyhow::Result;
+use peat_test_kit::link::Conditions;
+use rand::Rng as _;
+
+use super::fleet::SATELLITE;
+use super::{RECOVERY_TIMEOUT, STATUS_TIMEOUT, Voyage, WRITES};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Mishap {
+    OutageOfTheShip,
+    OutageOfTheMachine,
+    PowerCutAtTheHub,
+    PowerCutOnTheShip,
+    PowerCutOfTheMachine,
+    FullDisk,
+    MistypedAddress,
+    PrunedSites,
+    OldManifest,
+}
+
+impl Mishap {
+    pub(super) const ALL: [Self; 9] = [
+        Self::OutageOfTheShip,
+        Self::OutageOfTheMachine,
+        Self::PowerCutAtTheHub,
+        Self::PowerCutOnTheShip,
+        Self::PowerCutOfTheMachine,
+        Self::FullDisk,
+        Self::MistypedAddress,
+        Self::PrunedSites,
+        Self::OldManifest,
+    ];
+}
+
+impl Voyage {
+    /// Returns when the cause is gone. The fleet may not have recovered by then.
+    pub(super) async fn strike(&mut self, mishap: Mishap) -> Result<()> {
+        match mishap {
+            Mishap::OutageOfTheShip => {
+                self.fleet.ship.set_site_link(false).await?;
+                self.sail_while_the_hub_shows("is_away aurora").await?;
+                self.fleet.ship.set_site_link(true).await
+            }
+            Mishap::OutageOfTheMachine => {
+                self.fleet.set_satellite(Conditions::CUT);
+                self.sail_while_the_hub_shows("is_away tablet").await?;
+                self.fleet.set_satellite(SATELLITE);
+                Ok(())
+            }
+            Mishap::PowerCutAtTheHub => {
+                self.fleet.hub.reboot_node().await?;
+                self.sail_until(RECOVERY_TIMEOUT, "at hub status && headquarters fleet").await
+            }
+            Mishap::PowerCutOnTheShip => self.fleet.ship.reboot_node().await,
+            Mishap::PowerCutOfTheMachine => {
+                self.fleet.run("cut_power")?;
+                let writes = self.rng.random_range(0..WRITES);
+                self.write(writes);
+                self.fleet.run("boot").map(drop)
+            }
+            Mishap::FullDisk => {
+                self.fleet.run("fill_disk")?;
+                self.sail_while_the_hub_shows("needs_attention tablet").await?;
+                self.fleet.run("free_disk").map(drop)
+            }
+            Mishap::MistypedAddress => {
+                // The machine restarts meanwhile, so it must remember the address that has worked.
+                self.fleet.run("announce '[\"127.0.0.1:9\"]'")?;
+                self.write(WRITES);
+                self.fleet.run("cut_power && boot")?;
+                self.write(WRITES);
+                self.fleet.run("announce null").map(drop)
+            }
+            Mishap::PrunedSites => {
+                self.fleet.run("hub delete peatpeer aurora tablet")?;
+                self.sail_while_the_hub_shows("! is_connected aurora && ! is_connected tablet").await?;
+                self.fleet.run("hub peat resume --all").map(drop)
+            }
+            Mishap::OldManifest => self.apply_the_manifest_of_the_revoked_site(),
+        }
+    }
+
+    /// The hub must show the trouble soon. The applications go on for a while after that.
+    async fn sail_while_the_hub_shows(&mut self, status: &str) -> Result<()> {
+        self.sail_until(STATUS_TIMEOUT, status).await?;
+        self.write(WRITES);
+        Ok(())
+    }
+
+    /// The hub may refuse the manifest or ignore it. The logbook notices if the site gets through.
+    fn apply_the_manifest_of_the_revoked_site(&mut self) -> Result<()> {
+        self.fleet.run("sed '/^  \\(resourceVersion\\|uid\\):/d' stolen.yaml | hub apply -f - || true")?;
+        self.fleet.run("restart_stolen")?;
+        self.write(2 * WRITES);
+        self.fleet.run("! is_connected stolen && hub delete peatpeer stolen --ignore-not-found").map(drop)
+    }
+}
