@@ -25,7 +25,7 @@ use fleet::{Fleet, Place};
 use logbook::Logbook;
 use mishaps::Mishap;
 
-/// For the hub's status to become true.
+/// For the hub's status to become true. On a satellite link, a silent connection counts as lost only after 150 s.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(180);
 /// For the fleet to recover from a mishap, and for a rollout.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
