@@ -226,7 +226,7 @@ call() {
 }
 
 # put_file PLACE NAME puts a random file, and prints its hash.
-put_file() { head -c 50000 /dev/urandom >file && at "$1" file put - "$2" <file &>/dev/null && sha256sum <file; }
+put_file() { head -c 50000 /dev/urandom >payload && at "$1" file put - "$2" <payload &>/dev/null && sha256sum <payload; }
 publish() { in_sandbox "mosquitto_pub -q 1 -t sensors/log -m $1"; }
 
 # The rollouts
