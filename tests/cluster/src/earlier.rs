@@ -27,7 +27,8 @@ pub const LAST: Release = Release {
     programs: &["peat-node", "peat-agent", "peat-operator", "kubectl-peat", "peat-bridge"],
 };
 
-/// All releases share one build folder, and select the same packages as far as they have them, so that cargo compiles most dependencies once.
+/// All releases share one build folder, and select the same packages as far as they have them. So cargo compiles most
+/// dependencies once.
 /// Cargo tells their own crates apart only by the times of the files, so these are unpacked while the lock is held.
 /// The programs only have to run, so the profiles at the end of `Cargo.toml` are removed.
 const BUILD: &str = r#"
