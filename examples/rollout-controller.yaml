@@ -38,7 +38,10 @@ spec:
             - { name: config, mountPath: /config, readOnly: true }
             - { name: key, mountPath: /key, readOnly: true }
             - { name: state, mountPath: /state }
+            # `deploy` computes the deltas of binaries there.
+            - { name: tmp, mountPath: /tmp }
       volumes:
+        - { name: tmp, emptyDir: {} }
         - { name: config, configMap: { name: rollouts } }
         - { name: key, secret: { secretName: peat-issuer } }
   # It has the recorded keys of the machines.
