@@ -33,15 +33,15 @@ async fn agents_of_two_clusters_see_each_other() -> Result<()> {
 
 /// Runs `test` with a second cluster, which one test has at a time.
 async fn with_ship(test: impl AsyncFnOnce(Cluster) -> Result<()>) -> Result<()> {
-    if !matches!(std::env::var("PEAT_CLUSTER").unwrap_or_default().as_str(), "" | "local") {
-        return peat_cluster::skip("two clusters: only local ones reach each other");
-    }
     let _lock = TestLock::exclusive("ship").await?;
     with_cluster("ship", test).await
 }
 
 /// Runs `test` with a new local cluster.
 pub(crate) async fn with_cluster(name: &str, test: impl AsyncFnOnce(Cluster) -> Result<()>) -> Result<()> {
+    if !matches!(std::env::var("PEAT_CLUSTER").unwrap_or_default().as_str(), "" | "local") {
+        return peat_cluster::skip("a further cluster: only local ones start beside the shared one");
+    }
     let id = ClusterId::new(name)?;
     // A crashed run may have left it.
     id.down().await?;

@@ -26,9 +26,6 @@ fn guide(name: &str) -> String {
 
 /// Runs `test` in a new cluster that has Peat's images, so that the names and ports of the guides are free.
 async fn in_own_cluster(name: &str, test: impl AsyncFnOnce(&Cluster, &mut Reader) -> Result<()>) -> Result<()> {
-    if !matches!(std::env::var("PEAT_CLUSTER").unwrap_or_default().as_str(), "" | "local") {
-        return peat_cluster::skip("a cluster of its own: only local ones start beside the shared one");
-    }
     with_cluster(name, async |cluster| {
         load_images(&cluster).await?;
         let mut reader = Reader::of(&cluster).await?;

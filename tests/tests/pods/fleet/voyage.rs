@@ -35,15 +35,12 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_secs(1200);
 /// The writes before, during and after each mishap, beside those that are made while the test waits.
 const WRITES: usize = 12;
 
-/// Memory and disk count as level if they end below one and a half times their first figure on this build, and this much.
+/// Memory and disk count as level while they stay below one and a half times their first figure on this build, and this much.
 const SLACK_KIB: u64 = 16 << 10;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn fleet_keeps_every_write_through_mishaps_and_its_own_upgrade() -> Result<()> {
-    if !matches!(std::env::var("PEAT_CLUSTER").unwrap_or_default().as_str(), "" | "local") {
-        return peat_cluster::skip("two clusters: only local ones reach each other");
-    }
     let seconds = std::env::var("PEAT_VOYAGE_SECS").map_or(Ok(0), |text| text.parse()).context("PEAT_VOYAGE_SECS")?;
     let seed = peat_cluster::seed();
     with_cluster("voyage-hub", async |hub| {
@@ -73,23 +70,31 @@ impl Voyage {
     async fn sail(&mut self, duration: Duration) -> Result<()> {
         let began = Instant::now();
         self.revoke_a_stolen_site().await?;
-        self.sail_legs_until(began + duration / 3).await?;
-        self.upgrade().await?;
-        self.sail_leg().await?;
-        let first = self.fleet.usage()?;
-        self.sail_legs_until(began + duration).await?;
-        for ((name, first), (_, last)) in first.into_iter().zip(self.fleet.usage()?) {
-            self.fleet.report(&format!("{name}: {first} KiB after the upgrade, {last} KiB at the end"));
-            ensure!(last <= first * 3 / 2 + SLACK_KIB, "{name} has grown from {first} to {last} KiB");
+        loop {
+            self.sail_leg().await?;
+            if began.elapsed() >= duration / 3 {
+                break;
+            }
         }
+        self.upgrade().await?;
+        self.sail_level_until(began + duration).await?;
         self.fleet.until(RECOVERY_TIMEOUT, "hub peat check && aboard check").await?;
         self.fleet.report(&self.logbook.summary());
         self.notices_a_planted_loss()
     }
 
-    async fn sail_legs_until(&mut self, end: Instant) -> Result<()> {
+    /// Compares memory and disk after each leg, because a power cut would hide what a process has leaked before it.
+    async fn sail_level_until(&mut self, end: Instant) -> Result<()> {
+        self.sail_leg().await?;
+        let first = self.fleet.usage()?;
+        self.fleet.report(&format!("in KiB: {first:?}"));
         loop {
             self.sail_leg().await?;
+            let present = self.fleet.usage()?;
+            self.fleet.report(&format!("in KiB: {:?}", Vec::from_iter(present.iter().map(|(_, figure)| figure))));
+            for ((name, first), (_, present)) in first.iter().zip(present) {
+                ensure!(present <= first * 3 / 2 + SLACK_KIB, "{name} has grown from {first} to {present} KiB");
+            }
             if Instant::now() >= end {
                 return Ok(());
             }
@@ -101,6 +106,7 @@ impl Voyage {
         let mishap = self.next_mishap();
         self.fleet.report(&format!("leg {}: {mishap:?}", self.legs));
         self.retire_checked_data()?;
+        self.write_at_each_place()?;
         self.begin_rollouts()?;
         self.write(WRITES);
         self.strike(mishap).await?;
@@ -146,7 +152,10 @@ impl Voyage {
         self.fleet.run("deploy_system new 'agent: /usr/bin/peat-agent, node: /usr/bin/peat-node'")?;
         let complete = "shows peat-operator Complete && headquarters rollout status peat-system --timeout 2s";
         self.sail_until(UPGRADE_TIMEOUT, complete).await?;
-        self.sail_until(RECOVERY_TIMEOUT, "sites_are_upgraded").await?;
+        self.fleet.report("the hub shows both upgrades as complete");
+        self.sail_until(RECOVERY_TIMEOUT, "machine_is_upgraded").await?;
+        self.sail_until(RECOVERY_TIMEOUT, "ship_is_upgraded").await?;
+        self.sail_until(STATUS_TIMEOUT, "shows_new_version aurora && shows_new_version tablet").await?;
         self.converge().await
     }
 
@@ -175,7 +184,7 @@ impl Voyage {
             self.check().map_err(|error| format!("{error:#}"))
         })
         .await?;
-        self.fleet.run("! is_connected stolen").map(drop)
+        self.fleet.run("is_not_connected stolen").map(drop)
     }
 
     /// The check is worth something only if it can fail. So a document disappears behind the logbook's back.

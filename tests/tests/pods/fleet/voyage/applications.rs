@@ -33,6 +33,14 @@ impl Voyage {
         }
     }
 
+    /// A fleet that has converged must acknowledge writes. Otherwise it could pass by refusing all of them.
+    pub(super) fn write_at_each_place(&mut self) -> Result<()> {
+        for place in Place::ALL {
+            ensure!(self.edit_documents(place, &[Some("first")]), "{place} refuses a write between two mishaps");
+        }
+        Ok(())
+    }
+
     /// Puts or deletes a document for each of `values`. Several are one transaction.
     fn edit_documents(&mut self, place: Place, values: &[Option<&str>]) -> bool {
         let first = self.rng.random_range(0..DOCUMENTS);

@@ -58,7 +58,7 @@ kind: PeatMesh
 metadata: { name: coast }
 spec:
   profile: Production
-  expose: { type: NodePort, port: 31204 }
+  expose: { type: NodePort }
   registry: { pushSecretName: push, tlsSecretName: registry }
   sites: { issuers: ["$ISSUER"] }
 END
@@ -113,10 +113,13 @@ spec:
 END
 }
 
+# apply_controller SOURCES RELEASE
+apply_controller() { sed "s|image: peat-agent|image: peat.local/peat-agent:$2|" "$1/examples/rollout-controller.yaml" | hub apply -f -; }
+
 start_hub_applications() {
   crane push app.tar "$HUB/ghcr.io/acme/base:1" &&
     application coast "$HUB_NAMESPACE" peat.local/app:1 | hub apply -f - &&
-    sed 's|image: peat-agent|image: peat.local/peat-agent:old|' "$OLD/examples/rollout-controller.yaml" | hub apply -f - &&
+    apply_controller "$OLD" old &&
     hub_helm install bridge "$OLD/charts/peat-bridge" -n "$HUB_NAMESPACE" -f - <<END
 mesh: coast
 image: { repository: peat.local/peat-bridge, tag: old }
@@ -259,9 +262,7 @@ hub_stores_are_upgraded() {
 }
 
 upgrade_hub_applications() {
-  # The pod has no /tmp, and the deltas of binaries need a temporary directory.
-  local controller='spec: {template: {spec: {containers: [{name: controller, image: "peat.local/peat-agent:new", env: [{name: TMPDIR, value: /state}]}]}}}'
-  hub rollout restart deployment/app && hub patch statefulset/rollouts -p "$controller" &&
+  hub rollout restart deployment/app && apply_controller "$REPOSITORY" new &&
     hub_helm upgrade bridge "$REPOSITORY/charts/peat-bridge" -n "$HUB_NAMESPACE" --reset-then-reuse-values --set image.tag=new
 }
 
@@ -275,14 +276,15 @@ deliver_upgrade() {
 # deploy_system REVISION FIELDS
 deploy_system() { echo "{id: peat-system, revision: $1, system: {$2}}" | headquarters deploy -f - --to tablet --soak 1s; }
 
-# The hub shows the new version, and the processes at the sites have it.
-sites_are_upgraded() {
-  test "$(hub peat sites | grep -cE "^(aurora|tablet) .* $VERSION ")" = 2 &&
-    ship_exec peat-store-aurora-0 peat-node peat-node --version | grep "$VERSION" &&
-    for program in node agent; do
-      on_machine "/proc/\$(systemctl show -P MainPID peat-$program)/exe --version" | grep "$VERSION" || return
-    done
+ship_is_upgraded() { ship_exec peat-store-aurora-0 peat-node peat-node --version | grep "$VERSION"; }
+
+machine_is_upgraded() {
+  for program in node agent; do
+    on_machine "/proc/\$(systemctl show -P MainPID peat-$program)/exe --version" | grep "$VERSION" || return
+  done
 }
+
+shows_new_version() { hub peat sites | grep -E "^$1 .* $VERSION "; }
 
 # The mishaps, and what the hub shows of them
 
@@ -294,6 +296,8 @@ free_disk() { in_sandbox 'rm disk/filler'; }
 announce() { hub patch peatmesh coast --type merge -p "{\"spec\": {\"expose\": {\"addresses\": $1}}}"; }
 
 is_connected() { hub peat sites | grep -E "^$1 +[A-Za-z]+ +Connected "; }
+# With `! is_connected`, a failure of the plugin would count as success.
+is_not_connected() { hub peat sites >sites && ! grep -E "^$1 +[A-Za-z]+ +Connected " sites; }
 is_away() { hub peat sites | grep -E "^$1 +[A-Za-z]+ +Away "; }
 needs_attention() { hub peat sites --needs-attention | grep "^$1 "; }
 

@@ -75,7 +75,7 @@ impl Voyage {
             }
             Mishap::PrunedSites => {
                 self.fleet.run("hub delete peatpeer aurora tablet")?;
-                self.sail_while_the_hub_shows("! is_connected aurora && ! is_connected tablet").await?;
+                self.sail_while_the_hub_shows("is_not_connected aurora && is_not_connected tablet").await?;
                 self.fleet.run("hub peat resume --all").map(drop)
             }
             Mishap::OldManifest => self.apply_the_manifest_of_the_revoked_site(),
@@ -89,11 +89,11 @@ impl Voyage {
         Ok(())
     }
 
-    /// The hub may refuse the manifest or ignore it. The logbook notices if the site gets through.
+    /// The hub must ignore the manifest. The logbook notices if the site gets through.
     fn apply_the_manifest_of_the_revoked_site(&mut self) -> Result<()> {
-        self.fleet.run("sed '/^  \\(resourceVersion\\|uid\\):/d' stolen.yaml | hub apply -f - || true")?;
+        self.fleet.run("sed '/^  \\(resourceVersion\\|uid\\):/d' stolen.yaml | hub apply -f -")?;
         self.fleet.run("restart_stolen")?;
         self.write(2 * WRITES);
-        self.fleet.run("! is_connected stolen && hub delete peatpeer stolen --ignore-not-found").map(drop)
+        self.fleet.run("is_not_connected stolen && hub delete peatpeer stolen").map(drop)
     }
 }
