@@ -8,6 +8,8 @@ use std::fs;
 use std::ops::RangeInclusive;
 
 const KILLS: usize = 1000;
+/// The kills go on until so many revisions were deployed between them.
+const DEPLOYMENTS: usize = 101;
 const NAMES: [&str; 4] = ["web", "db", "cache", "job"];
 
 /// What was ordered for a workload.
@@ -102,25 +104,30 @@ fn a_thousand_kills_lose_no_answer_and_disturb_no_workload() {
     let (containers, vms) = (Fake::new(), Fake::new());
     let mut random = SmallRng::seed_from_u64(1);
     let (mut ordered, mut last) = (BTreeMap::<&str, Ordered>::new(), 0);
-    for life in 0..KILLS {
+    let deployments = || containers.world().steps.iter().filter(|step| step.starts_with("deploy")).count();
+    let mut life = 0;
+    // On a busy machine, less happens between two kills.
+    while life < KILLS || deployments() < DEPLOYMENTS {
+        assert!(life < 20 * KILLS, "too little happened: {}", deployments());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let manager = start(&path(life), &containers, &vms);
             for (name, workload) in &mut ordered {
                 workload.check(name, manager.status(&id(name)).as_ref());
             }
-            let life = Duration::from_micros(random.random_range(0..5000));
-            let _ = tokio::time::timeout(life, give_orders(&manager, &mut ordered, &mut last, &mut random)).await;
+            let lifetime = Duration::from_micros(random.random_range(0..5000));
+            let _ = tokio::time::timeout(lifetime, give_orders(&manager, &mut ordered, &mut last, &mut random)).await;
         });
         // No task runs any more, and the thread that writes has what it has.
         copy_of_killed(&path(life), &path(life + 1));
         drop(runtime);
         fs::remove_file(path(life)).unwrap();
+        life += 1;
     }
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let manager = start(&path(KILLS), &containers, &vms);
+        let manager = start(&path(life), &containers, &vms);
         let machine = Machine { folder, containers, vms, manager };
         for (name, workload) in &mut ordered {
             workload.check(name, machine.status(name).as_ref());
@@ -141,6 +148,5 @@ fn a_thousand_kills_lose_no_answer_and_disturb_no_workload() {
             assert!(count(format!("stop {name}")) <= workload.stops);
             assert!(count(format!("remove {name}")) <= workload.deletes);
         }
-        assert!(deployed.len() > 100, "too little happened: {}", deployed.len());
     });
 }
