@@ -114,6 +114,28 @@ fn increments_add_to_each_other_and_to_a_concurrent_put() {
     assert_merge(&stock(10), [removal(), take(1)], &stock(9));
 }
 
+#[test]
+fn later_of_a_count_and_a_value_of_another_type_wins() {
+    let stock = |rope: &Value| json!({ "stock": { "rope": rope } });
+    let base = stock(&json!(100));
+    let put = |rope: &Value| Edit::Put(Document::parse(&stock(rope).to_string()).unwrap());
+    let take = || increment("/stock/rope", -2);
+    for other in [json!(97.5), json!("97"), json!(null), json!({}), json!({ "m": 97 }), json!(["97"])] {
+        assert_merge(&base, [take(), put(&other)], &stock(&other));
+        assert_merge(&base, [put(&other), take()], &stock(&json!(98)));
+    }
+    assert_merge(&base, [put(&json!(50)), put(&json!(true))], &stock(&json!(true)));
+    assert_merge(&base, [put(&json!(true)), put(&json!(50))], &stock(&json!(50)));
+}
+
+#[test]
+fn increment_that_wins_against_another_type_keeps_the_earlier_increments() {
+    for other in [json!("none"), json!({})] {
+        let put = Edit::Put(Document::parse(&json!({ "stock": { "rope": other } }).to_string()).unwrap());
+        assert_count(&[(0, put), (1, increment("/stock/rope", -1))], 9);
+    }
+}
+
 /// Checks what two nodes read after these edits apart. The counter at 10 was put, or is the sum of increments.
 #[track_caller]
 fn assert_count(edits: &[(usize, Edit)], wanted: i64) {

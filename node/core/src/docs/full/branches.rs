@@ -2,6 +2,7 @@
 
 use super::leaves::Leaves;
 use crate::docs::path;
+use crate::docs::value::Value;
 use automerge::legacy::{Key, ObjectId};
 use automerge::{Change, ChangeHash, ExpandedChange};
 use std::collections::BTreeSet;
@@ -56,7 +57,9 @@ impl Incoming {
 /// Whether `field` has a removed leaf, a list, a packed value, or a leaf with others inside it.
 fn has_more_than_plain_values(field: &str, leaves: &Leaves) -> bool {
     path::subtree(leaves, field).any(|(key, leaf)| {
-        let is_hidden = path::inside(leaves, key).any(|(inside, _)| path::share(inside).is_none());
+        // Shares add to an integer, and hide any other value.
+        let is_integer = leaf.shown().is_some_and(Value::is_i64);
+        let is_hidden = path::inside(leaves, key).any(|(inside, _)| !is_integer || path::share(inside).is_none());
         is_hidden || leaf.value.as_ref().is_none_or(|value| value.is_array() || value.is_packed())
     })
 }

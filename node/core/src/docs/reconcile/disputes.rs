@@ -24,7 +24,7 @@ pub(super) enum Shape {
 /// How two sides differ at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dispute {
-    /// One has, or had, an object or a list, and the other has something else.
+    /// One has, or had, an object, a list or a counter, and the other has something else.
     Shapes,
     /// Both have a list.
     Lists,
@@ -102,6 +102,8 @@ pub(super) fn find(sides: [&Values; 2], merged: &Values, rules: &Rules) -> Vec<(
             // A plain list that has replaced a keyed one has the marker of its header.
             [Shape::Keyed, Shape::List] if !sides[1].contains_key(&keyed::header_key(path)) => Dispute::Keys,
             [Shape::List, Shape::Keyed] if !sides[0].contains_key(&keyed::header_key(path)) => Dispute::Keys,
+            // The shares of a counter are no members of the object that the other side has.
+            [Shape::Object, Shape::Object] if sides.iter().any(|side| is_count(side, path)) => Dispute::Shapes,
             [Shape::Object, Shape::Object] if has_lasting_member(sides, merged, path) => continue,
             [Shape::Object, Shape::Object] => Dispute::Members,
             _ if sides.iter().all(|side| is_equal(side, merged, path)) => continue,
