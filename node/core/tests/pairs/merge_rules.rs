@@ -294,6 +294,20 @@ fn losing_write_is_seen_until_a_write_names_its_field() {
 }
 
 #[test]
+fn object_that_lost_is_not_reported_as_a_removal() {
+    for (earlier, wanted) in [(json!({ "b": 1 }), Some(r#"{"b":1}"#.to_owned())), (json!(null), None)] {
+        let mut mesh = Mesh::new(2, &json!({ "v": 1 }));
+        mesh.patch(0, &json!({ "v": earlier }));
+        mesh.patch(1, &json!({ "v": "later" }));
+        assert_eq!(mesh.converge(), json!({ "v": "later" }));
+        for node in &mut mesh.nodes {
+            let lost: Vec<_> = node.conflicts("one").into_iter().map(|lost| (lost.path, lost.json)).collect();
+            assert_eq!(lost, [("/v".to_owned(), wanted.clone())]);
+        }
+    }
+}
+
+#[test]
 fn numbers_that_were_merged_are_no_conflict() {
     let mut mesh = Mesh::new(2, &json!({ "n": 1 }));
     (0..2).for_each(|node| edit(&mut mesh, node, append("/readings", node.into())));

@@ -1,6 +1,7 @@
 //! Concurrent writes that lost.
 
 use super::FullDoc;
+use super::assemble::stored_value;
 use super::correct;
 use super::leaves::{self, Leaves, Write};
 use crate::base::timestamp::Timestamp;
@@ -9,6 +10,7 @@ use crate::docs::list_diff::common_elements;
 use crate::docs::path;
 use crate::docs::rules::{Rule, Rules};
 use crate::docs::value::{Value, is_positional};
+use automerge::ChangeHash;
 
 /// A write of a field that lost against a concurrent one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,15 +31,22 @@ impl FullDoc {
         let leaves = self.leaves();
         let losers = |path: &String| {
             let losers = self.losers(&leaves, path, rules).into_iter().flatten();
-            let conflict = |Write { value, actor, timestamp, .. }| Conflict {
+            let conflict = |Write { change, value, actor, timestamp }| Conflict {
                 path: path.clone(),
-                json: value.as_ref().map(Value::to_json),
+                json: value.or_else(|| self.object_after(change, &leaves, path)).as_ref().map(Value::to_json),
                 author: author::of(&actor),
                 timestamp,
             };
             losers.map(conflict).collect::<Vec<_>>()
         };
         leaves.keys().flat_map(losers).collect()
+    }
+
+    /// The object that `change` has written in place of the leaf `key`. Such a change removes the leaf, but not the field.
+    fn object_after(&self, change: ChangeHash, leaves: &Leaves, key: &str) -> Option<Value> {
+        // A shortcut: most fields have never had members.
+        path::inside(leaves, key).next()?;
+        stored_value(&leaves::read(&self.doc, Some(&[change])), key)
     }
 
     /// The writes of the leaf `key` that the visible one hides; none if it hides nothing.
