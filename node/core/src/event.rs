@@ -109,7 +109,8 @@ pub struct WriteOptions {
     pub ttl: Option<Ttl>,
     /// Whether an expiry that an earlier write has set stays. `ttl` is then for a document without one.
     pub keeps_ttl: bool,
-    /// Whether a patch writes the fields that it names even if their values stay, so that it beats earlier writes.
+    /// Whether a patch writes the fields that it names even if their values stay, so that it beats earlier writes. In a
+    /// last-writer-wins collection, this also holds for a put.
     pub asserts: bool,
 }
 

@@ -194,6 +194,25 @@ async fn replaced_deleted_and_expired_files_are_the_same_everywhere() {
 }
 
 #[tokio::test]
+async fn put_of_unchanged_bytes_wins_over_an_earlier_put_or_delete() {
+    let a = node("all", &[], &[]).await;
+    let b = node("all", &[], &[]).await;
+    let names = ["replaced", "deleted"];
+    for name in names {
+        put(&a, name, b"good", &[]);
+        put(&b, name, b"bad", &[]);
+    }
+    run(&mut file(&b, &["delete", "deleted"]));
+    for name in names {
+        put(&a, name, b"good", &[]);
+    }
+    b.connect(&a).await.unwrap();
+    for name in names {
+        wait_until("the later put", async || info(&b, name).is_some_and(|file| file["size"] == 4)).await;
+    }
+}
+
+#[tokio::test]
 async fn folder_is_put_without_its_links_and_names_stay_text() {
     let node = node("wanted", &[], &[]).await;
     let name = "Ærø 100%?#&+.jpg";

@@ -67,6 +67,15 @@ pub struct Write {
     pub name: String,
     /// None deletes it.
     pub description: Option<Description>,
+    /// Whether it is written even if it is unchanged, so that it wins over earlier writes of other nodes.
+    pub asserts: bool,
+}
+
+impl Write {
+    /// A write that costs nothing if the node has the same description.
+    const fn if_changed(name: String, description: Option<Description>) -> Self {
+        Self { name, description, asserts: false }
+    }
 }
 
 /// Groups of writes. Each must be durable before the next begins.
@@ -123,7 +132,7 @@ impl Put<'_> {
         if let Some(old) = self.library.images.get(&file) {
             keep_what_others_need(&mut description, old, self.now);
         }
-        Ok(Write { name: file, description: Some(description) })
+        Ok(Write::if_changed(file, Some(description)))
     }
 
     /// The write of a file that names the image, such as a tag or a pin. It describes the manifest, and lists the
@@ -145,7 +154,9 @@ impl Put<'_> {
         let referrers = self.library.all_referrers(subjects);
         let referrers = referrers.into_iter().take(MAX_LISTED_REFERRERS).map(str::to_owned).collect();
         description.image = Some(Box::new(Image { parts, set_by, subject, is_pinned, referrers, is_collected: false }));
-        Ok(Write { name: file, description: Some(description) })
+        // Under `--protect-tags`, repeating another node's tag must not undo a concurrent move by that node.
+        let asserts = self.library.images.get(&file).is_none_or(|old| self.library.check_is_own(old).is_ok());
+        Ok(Write { name: file, description: Some(description), asserts })
     }
 }
 
@@ -222,9 +233,7 @@ impl Library {
     pub(crate) fn plan_prune(&self, repository: &Repository, limit: SystemTime) -> Removal {
         let is_young = |known: &Known| known.document.written > limit;
         let mut removal = self.removal(&self.garbage(repository, &Selection::default(), is_young), None);
-        removal
-            .plan
-            .insert(0, self.collected.expired(limit).map(|it| Write { name: it.clone(), description: None }).collect());
+        removal.plan.insert(0, self.collected.expired(limit).map(|it| Write::if_changed(it.clone(), None)).collect());
         removal
     }
 
@@ -298,11 +307,11 @@ impl Library {
         let marked = marked_as_collected(known);
         let is_named_by_caller = known.view().is_some_and(|view| Some(view.sha256) == withdrawn);
         if !is_named_by_caller {
-            return vec![Write { name, description: marked }];
+            return vec![Write::if_changed(name, marked)];
         }
         let record = if self.collected.is_listed(&name) { marked } else { None };
-        let record = record.map(|marked| Write { name: withdrawal(&name), description: Some(marked) });
-        record.into_iter().chain([Write { name, description: None }]).collect()
+        let record = record.map(|marked| Write::if_changed(withdrawal(&name), Some(marked)));
+        record.into_iter().chain([Write::if_changed(name, None)]).collect()
     }
 
     /// A put that moves nothing does not take a tag from the node that has set it.
@@ -325,7 +334,7 @@ impl Library {
     }
 
     /// Whether a write has arrived here.
-    pub(crate) fn has(&self, Write { name, description }: &Write) -> bool {
+    pub(crate) fn has(&self, Write { name, description, .. }: &Write) -> bool {
         match self.images.get(name) {
             Some(known) => Some(&known.document.description) == description.as_ref(),
             None => description.as_ref().is_none_or(Description::is_collected),

@@ -428,7 +428,7 @@ fn earlier_image_outlasts_a_lack_of_space_but_an_earlier_file_gives_way() {
 fn image_of_an_earlier_release_is_served_until_its_successor_is_whole_and_is_never_pruned() {
     let [mut hub, mut ship, _] = [0, 1, 2].map(Node::new);
     let plan = hub.library.plan_put(&image("app:1", 1, to_all()), SystemTime::UNIX_EPOCH).unwrap();
-    for Write { name, description } in plan.into_iter().flatten() {
+    for Write { name, description, .. } in plan.into_iter().flatten() {
         let mut description = description.unwrap();
         (description.image, description.is_member) = (None, false);
         hub.store(description.content, at(1));
@@ -518,4 +518,21 @@ fn layer_that_arrives_before_its_tag_gets_a_base_unless_it_is_compressed() {
         keeper.sync_descriptions(&hub, at(3));
         assert_eq!(keeper.catalog.get(content(102).id()).unwrap().base, has_base.then(|| content(101).id()));
     }
+}
+
+#[test]
+fn repeated_put_asserts_only_its_tag_and_not_a_protected_tag_of_another_node() {
+    let tagged = image("app:1", 1, ImageOptions::default());
+    let asserted = |node: &Node| {
+        let writes = node.library.plan_put(&tagged, SystemTime::UNIX_EPOCH).unwrap().into_iter().flatten();
+        writes.filter(|write| write.asserts).map(|write| write.name).collect::<Vec<_>>()
+    };
+    let mut hub = Node::new(0);
+    hub.put(&tagged, Duration::ZERO);
+    let mut site = Node::start(1, &[], hub.rows.clone(), BTreeMap::new(), Duration::ZERO);
+    assert_eq!(asserted(&site), ["images/app:1"]);
+    hub.library.rules.protects_tags = true;
+    site.library.rules.protects_tags = true;
+    assert_eq!(asserted(&hub), ["images/app:1"]);
+    assert!(asserted(&site).is_empty());
 }

@@ -1,4 +1,4 @@
-//! Writes of local applications: put, patch, delete. The replica writes only the fields that differ, unless a patch
+//! Writes of local applications: put, patch, delete. The replica writes only the fields that differ, unless a write
 //! *asserts* its fields. An asserted field is written even if its value stays, so that it wins over earlier writes.
 //!
 //! - A *default* is a document that loses against any other write or delete.
@@ -96,7 +96,12 @@ impl Replica {
 
         // A patch and an update are applied to the stored document, and the result is put like any other.
         let changed = match edit {
-            Edit::Put(document) => self.put(key, Put { document, patch: None, encoding, life }, batch),
+            Edit::Put(document) => {
+                // Where documents merge by field, a put names only the fields that differ.
+                let names_all = asserts && self.kinds.of(key.collection()) == Kind::Latest;
+                let encoding = Encoding { asserted: names_all.then_some(document), ..encoding };
+                self.put(key, Put { document, patch: None, encoding, life }, batch)
+            }
             Edit::Encrypt(encrypted) => {
                 // The engine sees no fields in ciphertext, so the last write replaces it whole.
                 let loaded = self.load_to_write(key, batch)?;

@@ -121,7 +121,8 @@ impl NodeHandle {
         let mut description = Description::new(&key, &view, &self.backend()?.document_cipher)?;
         description.priority = new.priority;
         description.targets = new.targets;
-        let options = WriteOptions { ttl: new.ttl, ..WriteOptions::default() };
+        // Even an unchanged description must win over an earlier put or delete that has not arrived yet.
+        let options = WriteOptions { ttl: new.ttl, asserts: true, ..WriteOptions::default() };
         self.write(key, Edit::Put(description.to_document()?), options).await?;
         // Another writer may replace the description first.
         self.contents()?.wait_until_described(&view.content, POLL_INTERVAL).await;

@@ -136,9 +136,10 @@ impl NodeHandle {
         Ok(())
     }
 
-    async fn write_description(&self, Write { name, description }: &Write) -> Result<(), FileError> {
+    async fn write_description(&self, Write { name, description, asserts }: &Write) -> Result<(), FileError> {
         let Some(description) = description else { return Ok(self.delete(file_key(name)?).await?) };
-        let options = WriteOptions { ttl: description.ttl_secs.and_then(Ttl::from_secs), ..WriteOptions::default() };
+        let ttl = description.ttl_secs.and_then(Ttl::from_secs);
+        let options = WriteOptions { ttl, asserts: *asserts, ..WriteOptions::default() };
         Ok(self.write(file_key(name)?, Edit::Put(description.to_document()?), options).await.map(drop)?)
     }
 

@@ -115,7 +115,9 @@ impl World {
             } else {
                 None
             };
-            let terms = WriteOptions { ttl, asserts: value.is_multiple_of(2), ..WriteOptions::default() };
+            // As in the API, a put of a document asserts nothing.
+            let asserts = value.is_multiple_of(2) && !matches!(edit, Edit::Put(_));
+            let terms = WriteOptions { ttl, asserts, ..WriteOptions::default() };
             Input::Write { request, key: written.key.clone(), edit, options: terms }
         };
         self.record_own_write(node, &written.key);

@@ -160,6 +160,18 @@ async fn site_fetches_only_its_platform_and_keeps_it_when_another_tag_expires() 
 }
 
 #[tokio::test]
+async fn tag_that_is_put_again_wins_over_an_earlier_move() {
+    let hub = node("all", &[], &[]).await;
+    let ship = node("all", &[], &[]).await;
+    let release = manifest(&hub, b"release");
+    run(&mut put_image(&hub, &release, &["app:stable"]));
+    run(&mut put_image(&ship, &manifest(&ship, b"trial"), &["app:stable"]));
+    run(&mut put_image(&hub, &release, &["app:stable"]));
+    ship.connect(&hub).await.unwrap();
+    wait_for_image(&ship, |image| image["name"] == "app:stable" && image["digest"] == release["digest"]).await;
+}
+
+#[tokio::test]
 async fn node_with_protected_tags_moves_only_its_own() {
     let hub = node("all", &[], &["--node-id", "harbour"]).await;
     let ship = node("wanted", &[&hub], &["--protect-tags"]).await;

@@ -5,7 +5,7 @@ use crate::base::ids::PeerId;
 use crate::base::timestamp::Now;
 use crate::docs::compaction::CompactionLimits;
 use crate::docs::{Document, Kind, Kinds};
-use crate::event::{Condition, Edit, Outputs};
+use crate::event::{Condition, Edit, Outputs, WriteOptions};
 use crate::policies::collection::Deletion;
 use crate::replica::{Replica, Settings};
 use crate::storage::rows::MemoryRows;
@@ -129,6 +129,22 @@ fn document_expires_everywhere_to_the_same_row() {
         assert!(a.put(&key, r#"{"x":2}"#) && a.read(&key).is_some(), "an expired document can be written again");
         a.send(&key, &mut b);
         assert_eq!(b.read(&key), a.read(&key));
+    }
+}
+
+#[test]
+fn unchanged_put_that_asserts_is_written_only_where_the_last_write_wins() {
+    for (collection, asserts, is_written) in
+        [("peat.files", true, true), ("peat.files", false, false), ("ships", true, false)]
+    {
+        let mut a = TestNode::new(1);
+        let key = key(collection);
+        a.put(&key, r#"{"x":1}"#);
+        let edit = Edit::Put(Document::parse(r#"{"x":1}"#).unwrap());
+        let options = WriteOptions { asserts, ..WriteOptions::default() };
+        let mut batch = PendingRows { rows: &a.store, outputs: &mut Outputs::default() };
+        let changed = a.replica.write(&key, &edit, options, &mut batch).unwrap();
+        assert_eq!(changed.is_some(), is_written, "{collection} {asserts}");
     }
 }
 
