@@ -51,6 +51,19 @@ async fn curl_puts_lists_and_reads_ranges() {
 }
 
 #[tokio::test]
+async fn put_without_a_body_keeps_the_content_and_replaces_all_parameters() {
+    let node = node("wanted", &[], &[]).await;
+    put(&node, "a", b"text", &["--to", "*", "--content-type", "text/plain"]);
+    let before = super::info(&node, "a").unwrap();
+    let path = format!("/a?priority=critical&sha256={}", before["sha256"].as_str().unwrap());
+    let (_, without_body) = curl(&node, &path, &["-X", "PUT", "-H", "content-length: 0"]).await;
+    let (_, with_body) = curl(&node, &path, &["-T", "in"]).await;
+    let after: Value = serde_json::from_slice(&without_body).unwrap();
+    assert!(after["size"] == 4 && after["priority"] == "critical" && after["targets"] != before["targets"], "{after}");
+    assert_eq!(after, serde_json::from_slice::<Value>(&with_body).unwrap());
+}
+
+#[tokio::test]
 async fn wrong_requests_say_why_and_store_nothing() {
     let tokens = tempfile::NamedTempFile::new().unwrap();
     fs::write(&tokens, "0123456789abcdef0123456789abcdef\n").unwrap();
