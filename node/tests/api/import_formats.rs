@@ -147,7 +147,7 @@ async fn json_is_found_in_lines_lists_and_dumps() {
         document
     };
     let (old, new) = (json!({"_id": "a", "_rev": "9-z"}), revised(&a, "10-a"));
-    let (deleted, design) = (json!({"_id": "a", "_rev": "11-a", "_deleted": true}), json!({"_id": "_design/x"}));
+    let (deleted, design) = (json!({"_id": "c", "_rev": "11-a", "_deleted": true}), json!({"_id": "_design/x"}));
     for (text, note) in [
         (format!("{a}\r\n\n\u{feff}{b}"), ""),
         (format!("{a:#}\n{b:#}\n"), ""),
@@ -180,6 +180,29 @@ async fn json_is_found_in_lines_lists_and_dumps() {
     let plain =
         json!({"_id": "5ca4", "at": "1969-12-31T23:59:59.999Z", "n": [9007199254740993_u64, -1.5], "kept": kept});
     expect(&api, mongo.to_string(), &[], &json!({"5ca4": plain}), "become strings").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tombstone_of_couchdb_deletes_its_own_branch_only() {
+    let api = Api::start(&[]).await;
+    let live = |revision: &str| json!({"_id": "x", "_rev": revision, "v": revision});
+    let winner = json!({"_id": "x", "_rev": "3-c", "_deleted": true});
+    let mut leaf = winner.clone();
+    leaf["_revisions"] = json!({"start": 3, "ids": ["c", "b", "a"]});
+    for (records, survivor) in [
+        (vec![live("1-a"), leaf.clone()], None),
+        (vec![leaf.clone(), live("2-b")], None),
+        (vec![live("2-b"), live("2-a"), leaf], Some("2-a")),
+        (vec![live("2-b"), winner.clone()], None),
+        (vec![live("2-b"), winner.clone(), live("4-d")], Some("4-d")),
+        (vec![live("2-b"), winner, live("2-a")], Some("2-a")),
+    ] {
+        let documents = survivor.map_or_else(|| json!({}), |revision| json!({"x": {"_id": "x", "v": revision}}));
+        let rows: Vec<_> = records.iter().map(|record| json!({"doc": record})).collect();
+        for dump in [json!(records), json!({"results": rows, "last_seq": 3})] {
+            expect(&api, dump.to_string(), &[], &documents, "earlier revisions").await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,8 @@ use super::json::Layout;
 use super::record::Fields;
 use buffa_types::google::protobuf::Timestamp;
 use serde_json::{Number, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
 
 /// How often each thing was left out or converted, by the text of its note.
 pub(super) type Tally = BTreeMap<&'static str, u64>;
@@ -12,11 +13,69 @@ pub(super) type Tally = BTreeMap<&'static str, u64>;
 /// A revision of CouchDB. Of two in conflict, its readers see the greater one.
 pub(super) type Revision = (u64, String);
 
-const DELETED: &str = "deleted documents of CouchDB are left out";
+pub(super) const DELETED: &str = "deleted documents of CouchDB are left out";
+pub(super) const DELETED_LATER: &str = "earlier revisions of those deleted documents are left out";
 const DESIGN: &str = "design and local documents of CouchDB are left out";
 const REVISIONS: &str = "the fields _rev and _revisions of CouchDB are left out";
 const CONVERTED: &str =
     "MongoDB's $oid and $date become strings, its $numberInt, $numberLong and $numberDouble numbers";
+
+/// The revisions that the tombstones in a dump of CouchDB delete. A dump has both if the database changed while it was
+/// read, or if several dumps were joined.
+///
+/// A tombstone deletes only its own branch, so a conflicting revision stays alive.
+#[derive(Default)]
+pub(super) struct Deletions {
+    hasher: RandomState,
+    /// The hash of id and revision of each ancestor that a tombstone lists in `_revisions`.
+    ancestors: HashSet<u64>,
+    /// For the hash of an id, the place and the revision number of its last tombstone without `_revisions`. `_changes`
+    /// shows such a tombstone only when no branch is alive, so it deletes the lower revisions before it.
+    winners: HashMap<u64, (u64, u64)>,
+}
+
+impl Deletions {
+    /// Adds `document` if it is a tombstone. `place`: the number of its record.
+    pub(super) fn add(&mut self, place: u64, document: &Fields) {
+        let Some((id, (number, _))) = document.get("_id").zip(revision(document)) else { return };
+        if !is_tombstone(document) {
+            return;
+        }
+        let Some(history) = document.get("_revisions").and_then(|revisions| revisions["ids"].as_array()) else {
+            self.winners.insert(self.hasher.hash_one(id), (place, number));
+            return;
+        };
+        // The history begins with the tombstone itself.
+        for (number, hash) in (0..=number).rev().zip(history).skip(1) {
+            self.ancestors.insert(self.hasher.hash_one((id, number, hash.as_str())));
+        }
+    }
+
+    /// Whether a tombstone deletes `document`, which is not one itself. `place`: the number of its record.
+    pub(super) fn has(&self, place: u64, document: &Fields) -> bool {
+        let Some((id, (number, hash))) = document.get("_id").zip(revision(document)) else { return false };
+        if is_tombstone(document) {
+            return false;
+        }
+        let winner = self.winners.get(&self.hasher.hash_one(id));
+        let precedes_winner = winner.is_some_and(|winner| place < winner.0 && number < winner.1);
+        precedes_winner || self.ancestors.contains(&self.hasher.hash_one((id, number, Some(hash.as_str()))))
+    }
+}
+
+/// The document in the field `inner` of a record, or else the record itself.
+pub(super) fn document<'a>(record: &'a Fields, inner: Option<&str>) -> Option<&'a Fields> {
+    inner.map_or(Some(record), |name| record.get(name)?.as_object())
+}
+
+fn revision(document: &Fields) -> Option<Revision> {
+    let (number, hash) = document.get("_rev")?.as_str()?.split_once('-')?;
+    Some((number.parse().ok()?, hash.to_owned()))
+}
+
+fn is_tombstone(document: &Fields) -> bool {
+    document.get("_deleted") == Some(&Value::Bool(true))
+}
 
 /// The layout of a file whose first object has these fields, and the field of each record that has its document.
 pub(super) fn recognize(outline: &Fields) -> (Layout, Option<&'static str>) {
@@ -62,11 +121,8 @@ pub(super) fn unwrap(
         Some((name, _)) => return Err(format!("the entry has no `{name}`")),
     };
     let Some(id) = fields.get("_id") else { return Ok(Some((fields, None))) };
-    let revision = fields.get("_rev").and_then(Value::as_str).and_then(|revision| {
-        let (number, hash) = revision.split_once('-')?;
-        Some((number.parse().ok()?, hash.to_owned()))
-    });
-    let is_deleted = revision.is_some() && fields.get("_deleted") == Some(&Value::Bool(true));
+    let revision = revision(&fields);
+    let is_deleted = revision.is_some() && is_tombstone(&fields);
     if is_deleted || id.as_str().is_some_and(|id| id.starts_with("_design/") || id.starts_with("_local/")) {
         count(if is_deleted { DELETED } else { DESIGN }, 1);
         return Ok(None);

@@ -1,6 +1,6 @@
 //! Checks a whole file before anything is written: its format, the id of each document, and that no id comes twice.
 
-use super::dumps::{self, Revision, Tally};
+use super::dumps::{self, Deletions, Revision, Tally};
 use super::input::Input;
 use super::json::{self, Layout};
 use super::record::{Fields, quote, quote_all, refusal};
@@ -33,6 +33,7 @@ pub(super) struct Plan {
     hasher: RandomState,
     /// For the hash of each id that comes several times, which record is imported.
     chosen: HashMap<u64, u64>,
+    deletions: Deletions,
     /// Documents in the file.
     pub(super) total: u64,
     /// What was assumed, converted or left out.
@@ -53,6 +54,15 @@ struct Document {
     revision: Option<Revision>,
 }
 
+/// The result of reading all records once.
+struct Checked {
+    /// The hash of the id of each document.
+    hashes: Vec<u64>,
+    /// Why the first invalid record is invalid.
+    failure: Option<String>,
+    tally: Tally,
+}
+
 impl Plan {
     /// Reads `file`, or standard input, several times. Keeps eight bytes of each document in memory.
     pub(super) fn new(file: Option<File>, args: &ImportArgs) -> io::Result<Self> {
@@ -60,21 +70,23 @@ impl Plan {
         let input = Input::open(file, args.encoding.as_deref(), &mut notes)?;
         let format = Format::of(&input, args, &mut notes)?;
         let id_fields = (!args.numbered).then(|| args.id_field.clone());
-        let mut plan =
-            Self { input, format, id_fields, hasher: RandomState::new(), chosen: HashMap::new(), total: 0, notes };
-        let mut hashes = Vec::new();
-        let mut failure = None;
-        let mut progress = Progress::new("checked");
-        let tally = plan.documents(|line, document| {
-            progress.add(1);
-            match document {
-                Ok(document) => hashes.push(plan.hasher.hash_one(&document.id)),
-                Err(reason) => drop(failure.get_or_insert_with(|| format!("line {line}: {reason}"))),
-            }
-            Ok(())
-        });
-        progress.clear();
-        let counted = tally?.into_iter().filter(|(_, count)| *count > 0);
+        let mut plan = Self {
+            input,
+            format,
+            id_fields,
+            hasher: RandomState::new(),
+            chosen: HashMap::new(),
+            deletions: Deletions::default(),
+            total: 0,
+            notes,
+        };
+        let mut checked = plan.check()?;
+        if checked.tally.contains_key(dumps::DELETED) {
+            plan.deletions = plan.find_deletions()?;
+            checked = plan.check()?;
+        }
+        let Checked { mut hashes, failure, tally } = checked;
+        let counted = tally.into_iter().filter(|(_, count)| *count > 0);
         plan.notes.extend(counted.map(|(note, count)| format!("{note} ({count})")));
         if hashes.is_empty()
             && let Some(failure) = failure
@@ -93,6 +105,38 @@ impl Plan {
             plan.notes.push(format!("copies and losing revisions of other documents are left out ({count})"));
         }
         Ok(plan)
+    }
+
+    fn check(&self) -> io::Result<Checked> {
+        let mut hashes = Vec::new();
+        let mut failure = None;
+        let mut progress = Progress::new("checked");
+        let tally = self.documents(|line, document| {
+            progress.add(1);
+            match document {
+                Ok(document) => hashes.push(self.hasher.hash_one(&document.id)),
+                Err(reason) => drop(failure.get_or_insert_with(|| format!("line {line}: {reason}"))),
+            }
+            Ok(())
+        });
+        progress.clear();
+        Ok(Checked { hashes, failure, tally: tally? })
+    }
+
+    fn find_deletions(&self) -> io::Result<Deletions> {
+        let mut deletions = Deletions::default();
+        let Format::Json(layout, inner) = &self.format else { return Ok(deletions) };
+        let mut number = 0;
+        json::read(self.input.bytes()?, layout, &mut |_, record| {
+            number += 1;
+            if let Ok(record) = record
+                && let Some(document) = dumps::document(&record, *inner)
+            {
+                deletions.add(number, document);
+            }
+            Ok(())
+        })?;
+        Ok(deletions)
     }
 
     /// Chooses a record for each of the sorted hashes of ids. Fails if that would lose a document.
@@ -168,6 +212,12 @@ impl Plan {
         tally: &mut Tally,
     ) -> Result<Option<Document>, String> {
         let record = record?;
+        if let Format::Json(_, inner) = self.format
+            && dumps::document(&record, inner).is_some_and(|document| self.deletions.has(number, document))
+        {
+            *tally.entry(dumps::DELETED_LATER).or_default() += 1;
+            return Ok(None);
+        }
         let is_keyed = matches!(&self.format, Format::Json(layout, _) if layout.is_keyed);
         let key = if is_keyed { record.get(json::KEY).and_then(Value::as_str).map(str::to_owned) } else { None };
         let unwrapped = match self.format {
