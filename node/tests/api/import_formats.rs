@@ -106,6 +106,20 @@ async fn every_way_to_save_a_sheet_gives_the_same_documents() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn row_with_numbers_below_unnamed_columns_is_not_taken_for_the_header() {
+    let api = Api::start(&[]).await;
+    let table = "name,,\nann,1,2\n";
+    let Imported { code, errors, .. } = import(&api, table, &["--numbered"]).await;
+    assert!(code == 1 && errors.contains("line 1 or line 2"), "{errors}");
+    let ann = json!({"00000001": {"name": "ann", "column_2": 1, "column_3": 2}});
+    expect(&api, table, &["--numbered", "--header-line", "1"], &ann, "").await;
+    for title in ["Sales\n", "sep=,\n"] {
+        let north = json!({"00000001": {"region": "north", "2026": 7}});
+        expect(&api, format!("{title}region,2026\nnorth,7\n"), &["--numbered"], &north, "line 2 names").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn column_has_numbers_only_if_no_cell_loses_by_it() {
     let api = Api::start(&[]).await;
     for (delimiter, cells, values) in [

@@ -37,7 +37,7 @@ impl Table {
             Some((drawn, header)) => (b'|', Some(drawn), header),
             None => {
                 let delimiter = args.delimiter.unwrap_or(csv::guess_delimiter(&input.start()?));
-                (delimiter, None, header(input, delimiter, args.header_line, notes)?)
+                (delimiter, None, header(input, delimiter, args, notes)?)
             }
         };
         let mut table = Self { delimiter, drawn, header, columns: Vec::new() };
@@ -157,8 +157,9 @@ impl Table {
     }
 }
 
-/// The row that names the columns: the first from line `named` on, unless that is a title with only its first cell filled.
-fn header(input: &Input, delimiter: u8, named: Option<u64>, notes: &mut Vec<String>) -> io::Result<Row> {
+/// The row that names the columns: the first from `--header-line` on, unless that is a title with only its first cell filled.
+fn header(input: &Input, delimiter: u8, args: &ImportArgs, notes: &mut Vec<String>) -> io::Result<Row> {
+    let named = args.header_line;
     let mut bytes = input.bytes()?;
     let rows = std::iter::from_fn(|| csv::next_row(&mut bytes, delimiter).transpose());
     let rows = rows.skip_while(|row| row.as_ref().is_ok_and(|row| Some(row.line) < named));
@@ -167,6 +168,14 @@ fn header(input: &Input, delimiter: u8, named: Option<u64>, notes: &mut Vec<Stri
     let has_word = |row: &Row| row.cells.iter().any(|cell| cell.contains(char::is_alphabetic));
     let first_wide = rows.iter().position(|row| row.cells.iter().skip(1).any(|cell| !cell.is_empty()));
     let index = first_wide.filter(|index| has_word(&rows[*index])).unwrap_or(0);
+    // Without `--numbered`, a wrong guess fails anyway, because the row does not name the column of the ids.
+    if args.numbered
+        && let [above @ .., guess] = &rows[..rows.len().min(index + 1)]
+        && let Some(title) = above.iter().rfind(|title| may_be_header_of(title, guess))
+    {
+        let lines = format!("line {} or line {}", title.line, guess.line);
+        return Err(refusal(format!("either {lines} may name the columns: choose one with --header-line")));
+    }
     let header = rows.into_iter().nth(index).ok_or_else(|| refusal("it has no documents"))?;
     if !has_word(&header) && named.is_none() {
         return Err(refusal(format!("line {} has only numbers: {HEADER_ADVICE}", header.line)));
@@ -175,4 +184,11 @@ fn header(input: &Input, delimiter: u8, named: Option<u64>, notes: &mut Vec<Stri
         notes.push(format!("line {} names the columns, and the title above it is left out", header.line));
     }
     Ok(header)
+}
+
+/// Whether `title` may be a header with unnamed columns, and `row` its data: `title` is wide enough, and `row` has a number.
+fn may_be_header_of(title: &Row, row: &Row) -> bool {
+    let mut wordless = row.cells.iter().filter(|cell| !cell.contains(char::is_alphabetic));
+    let has_number = wordless.any(|cell| cell.contains(char::is_numeric));
+    has_number && title.cells.len() >= row.cells.len() && title.cells[0] != "sep="
 }
