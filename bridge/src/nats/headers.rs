@@ -11,7 +11,7 @@ const CONTROL: &str = "nats-";
 /// Has a line that is no valid header, in Base64.
 const MALFORMED: &str = "Peat-Malformed-Header";
 
-/// JetStream stores only one message with each value of this header. It crosses, and the receiver adds the site.
+/// JetStream stores only one message with each value of this header. The receiver adds the site and the subject.
 pub(super) const MESSAGE_ID: &str = "Nats-Msg-Id";
 
 /// Has the publisher's id of a message from JetStream.
@@ -32,8 +32,9 @@ pub(super) fn identify(headers: &mut Vec<(String, String)>, stream: &str, sequen
     for (name, _) in headers.iter_mut().filter(|(name, _)| name == MESSAGE_ID) {
         ORIGINAL_ID.clone_into(name);
     }
-    // A stream that is created again has the same numbers.
-    headers.push((MESSAGE_ID.to_owned(), format!("{stream}.{}.{sequence}", published.unix_timestamp())));
+    // A stream that is created again has the same name and numbers, and so may one on another server of the site.
+    let nanoseconds = published.unix_timestamp_nanos();
+    headers.push((MESSAGE_ID.to_owned(), format!("{stream}.{nanoseconds}.{sequence}")));
 }
 
 pub(super) fn to_pairs(headers: Option<&HeaderMap>) -> Vec<(String, String)> {
@@ -65,4 +66,21 @@ fn parse_line(line: &[u8]) -> Option<(&str, &str)> {
     let (name, value) = str::from_utf8(line).ok()?.split_once(':')?;
     let value = value.trim_ascii();
     (name.parse::<HeaderName>().is_ok() && value.parse::<HeaderValue>().is_ok()).then_some((name, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers_at(nanoseconds: i128) -> Vec<(String, String)> {
+        let published = async_nats::datetime::from_nanos(nanoseconds).unwrap();
+        let mut headers = Vec::new();
+        identify(&mut headers, "S", 1, published);
+        headers
+    }
+
+    #[test]
+    fn messages_of_two_servers_differ_in_their_ids_within_one_second() {
+        assert_ne!(headers_at(1), headers_at(2));
+    }
 }

@@ -49,9 +49,8 @@ impl Publisher {
             let mut checked = Vec::new();
             let mut unsendable = None;
             for (number, mut message) in (first..).zip(messages) {
-                // With its name in front, a site cannot make the server drop the messages of another.
                 let id = message.take_header(MESSAGE_ID).unwrap_or_else(|| format!("{origin}:{number}"));
-                match self.check(&connection, &site, message, format!("{site}:{id}")) {
+                match self.check(&connection, &site, message, &id) {
                     Ok(message) => checked.push(message),
                     Err(reason) => {
                         unsendable = Some(Failure::Rejected(reason));
@@ -65,12 +64,14 @@ impl Publisher {
         }
     }
 
-    fn check(&self, connection: &Connection, site: &str, mut message: Message, id: String) -> Result<Checked, String> {
+    fn check(&self, connection: &Connection, site: &str, mut message: Message, id: &str) -> Result<Checked, String> {
         let subject = self.topics.local(site, &message.topic)?;
         message.headers.retain(|(name, _)| !is_control(name));
         let limit = connection.client.max_payload();
         if self.jetstream {
-            message.headers.push((MESSAGE_ID.to_owned(), id));
+            // With its name in front, a site cannot make the server drop the messages of another. The server compares
+            // only the ids, and two routes may publish one message under different subjects.
+            message.headers.push((MESSAGE_ID.to_owned(), format!("{site}:{subject} {id}")));
             if size_on_the_wire(&message) > limit {
                 // It may then be stored twice, which is better than not at all.
                 message.headers.pop();

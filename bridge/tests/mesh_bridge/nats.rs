@@ -521,3 +521,26 @@ async fn jetstream_stores_once_what_either_bridge_repeats_and_sites_do_not_share
     let stored = stream.get_raw_message(1).await.unwrap();
     assert_eq!(stored.headers.get("Peat-Original-Msg-Id").unwrap().as_str(), "sale-1");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jetstream_stores_a_message_of_two_routes_under_both_subjects() {
+    let Some(server) = nats(&[]).await else { return };
+    create_stream(&server, "UP", "up.>").await;
+    let context = create_stream(&server, "HUB", "hub.>").await;
+    context.publish("up.fire", "".into()).await.unwrap().await.unwrap();
+    let node = node(None, &[]).await;
+    let send = ["archive", "alarms"].map(|name| json!({"stream": name, "subjects": "up.>", "jetstream": true}));
+    let mut receive = send.clone();
+    receive[0]["prefix"] = json!("hub.archive");
+    receive[1]["prefix"] = json!("hub.alarms");
+    let url = format!("nats://{}", server.address);
+    let ship_config = json!({"site": "aurora", "nats": {"url": url, "send": send}});
+    let hub_config = json!({"nats": {"url": url, "receive": receive}});
+    let _ship_bridge = Bridge::ready(&node, &ship_config.to_string()).await;
+    let hub_bridge = Bridge::ready(&node, &hub_config.to_string()).await;
+    for route in ["receive/archive", "receive/alarms"] {
+        hub_bridge.wait_for_metric("carried_total", route, 1).await;
+    }
+    let stream = context.get_stream("HUB").await.unwrap();
+    assert_eq!(stream.cached_info().state.messages, 2);
+}
