@@ -9,6 +9,7 @@ mod follow;
 mod foreign;
 mod group;
 pub(crate) mod marker;
+mod position;
 mod reasons;
 mod table;
 
@@ -99,7 +100,7 @@ impl Importer {
             route,
         };
         let mut entries: Vec<Entry<'_>> = self.postgres.import.iter().map(Entry::new).collect();
-        let mut follower = Follower::start(&self.postgres, &slot).await?;
+        let mut follower = Follower::start(&worker, &self.postgres, &slot).await?;
         let mut check_at = Instant::now();
         let mut retry_rejects_at = Instant::now();
         loop {
@@ -107,6 +108,8 @@ impl Importer {
             route.fall_behind();
             if Instant::now() >= check_at {
                 check(&worker, &slot, &mut entries).await?;
+                // Also past the WAL of other tables, which the server can then free.
+                follower.confirm(&worker).await?;
                 check_at = Instant::now() + CHECK_INTERVAL;
             }
             let is_up_to_date = follower.catch_up(&worker, &mut entries, check_at).await?;

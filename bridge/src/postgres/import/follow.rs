@@ -1,7 +1,7 @@
 //! Turns the messages of the slot into stale keys, and confirms them once their documents are on a volume.
 
-use super::Worker;
 use super::entry::Entry;
+use super::{Worker, position};
 use crate::config::postgres::Postgres;
 use crate::postgres::pgoutput::{Message, Value};
 use crate::postgres::replication::{Replication, ServerError};
@@ -27,12 +27,25 @@ pub(super) struct Follower<'a> {
     xid: u32,
     /// All transactions up to this position of the WAL have arrived.
     reached: u64,
+    /// Whether `peat_imports` has the column for the slot's position.
+    can_record: bool,
 }
 
 impl<'a> Follower<'a> {
-    pub(super) async fn start(postgres: &Postgres, slot: &'a Slot) -> Result<Self> {
+    pub(super) async fn start(worker: &Worker<'_>, postgres: &Postgres, slot: &'a Slot) -> Result<Self> {
+        let can_record = position::migrate(worker).await?;
         let replication = Replication::start(postgres, &slot.name).await?;
-        Ok(Self { slot, replication, relations: BTreeMap::new(), xid: 0, reached: 0 })
+        let reached = if can_record { position::verify(worker).await? } else { 0 };
+        Ok(Self { slot, replication, relations: BTreeMap::new(), xid: 0, reached, can_record })
+    }
+
+    /// Lets the server forget the changes that [`Self::catch_up`] has brought into the mesh.
+    pub(super) async fn confirm(&self, worker: &Worker<'_>) -> Result<()> {
+        if self.can_record {
+            position::record(worker, self.reached).await?;
+        }
+        self.replication.confirm(self.reached);
+        Ok(())
     }
 
     /// Brings the changes up to now into the mesh, or pauses at about `pause_at`. Returns whether it has them all.
@@ -45,12 +58,14 @@ impl<'a> Follower<'a> {
         let position = self.slot.position(worker.client).await?;
         let (end, _) = position.context("the slot is lost, so the tables are compared again")?;
         let mut stale = Stale::default();
+        let mut has_rows = false;
         while let Ok(messages) = timeout(IDLE_TIMEOUT, self.replication.next()).await {
             let messages = match messages {
                 Ok(messages) => messages,
                 Err(error) => return Err(self.give_up(worker, error).await),
             };
             for message in messages {
+                has_rows |= matches!(message, Message::Rows { .. });
                 self.apply(message, entries, &mut stale);
                 if stale.count >= PAGE_ROWS {
                     std::mem::take(&mut stale).refresh(worker, entries).await?;
@@ -61,8 +76,10 @@ impl<'a> Follower<'a> {
             }
         }
         stale.refresh(worker, entries).await?;
-        // Also past the WAL of other tables, which the server can then free.
-        self.replication.confirm(self.reached);
+        // The record of a position adds WAL itself, so an idle import leaves this to its periodic check.
+        if has_rows {
+            self.confirm(worker).await?;
+        }
         Ok(self.reached >= end)
     }
 

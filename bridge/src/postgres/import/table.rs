@@ -20,11 +20,13 @@ use tracing::info;
 /// `phase` is `copy`, `verify`, `sweep` or `follow`. `writes` counts the groups of documents, as the marker in the mesh does.
 /// `sent` is one more while a group is on its way.
 /// `is_owner`: `peat_rejects` has each document without a row that may be somebody else's.
+/// `slot_position`: the import has confirmed no later position of the WAL.
 pub(super) const IMPORTS: (&str, &str) = (
     "peat_imports",
     "slot text, table_name text, collection text NOT NULL, shape text NOT NULL, phase text NOT NULL, copied text[],
      writes bigint NOT NULL DEFAULT 0, sent bigint NOT NULL DEFAULT 0, is_owner boolean NOT NULL DEFAULT false,
-     unconfirmed bigint NOT NULL DEFAULT 0, confirmed bigint NOT NULL DEFAULT 0, PRIMARY KEY (slot, table_name)",
+     unconfirmed bigint NOT NULL DEFAULT 0, confirmed bigint NOT NULL DEFAULT 0, slot_position pg_lsn,
+     PRIMARY KEY (slot, table_name)",
 );
 
 /// A table that is being filled again is compared again when it has been quiet for this long.

@@ -100,3 +100,43 @@ async fn huge_value_in_the_wal_costs_no_memory() {
     bridge.wait_for_metric("rejected_total", "import", 1).await;
     assert!(bridge.process.peak_memory() - before < 16 << 20);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slot_that_somebody_else_has_advanced_or_recreated_starts_a_comparison() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; INSERT INTO orders VALUES ('a', 1)")).await;
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    let advance = "SELECT pg_replication_slot_advance('peat_bridge_postgres', pg_current_wal_lsn())";
+    let recreate = "SELECT pg_drop_replication_slot('peat_bridge_postgres');
+        SELECT pg_create_logical_replication_slot('peat_bridge_postgres', 'pgoutput')";
+    for statements in [advance, recreate] {
+        wait_until_swept(&postgres).await;
+        // Otherwise the restart might compare the table for another reason.
+        wait_until_examined(&node).await;
+        bridge.process.kill();
+        let is_active = async || postgres.sql("SELECT active FROM pg_replication_slots").await;
+        wait_for_equal("the release of the slot", ["f"], is_active).await;
+        postgres.sql("UPDATE orders SET state = state + 1").await;
+        postgres.sql(statements).await;
+        bridge.spawn();
+        wait_until_equal(&postgres, &node).await;
+    }
+    assert_eq!(bridge.process.log().matches("advanced or recreated the slot").count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn role_that_may_not_migrate_its_table_still_imports() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(ORDERS).await;
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    wait_until_swept(&postgres).await;
+    bridge.process.kill();
+    let setup = "ALTER TABLE peat_imports DROP slot_position; CREATE ROLE peat LOGIN REPLICATION;
+        GRANT ALL ON ALL TABLES IN SCHEMA public TO peat; INSERT INTO orders VALUES ('a', 1)";
+    postgres.sql(setup).await;
+    bridge.spawn_with("postgres@", "peat@");
+    wait_until_equal(&postgres, &node).await;
+    assert!(bridge.process.log().contains("ADD IF NOT EXISTS slot_position"));
+}
