@@ -2,8 +2,11 @@
 
 use serde_json::{Map, Value};
 
-/// A double keeps this many significant digits.
+/// This many significant digits identify any double.
 const MAX_DIGITS: usize = 17;
+
+/// Below 2 to the power of 53, PostgreSQL prints each double in its shortest form.
+const LARGE_FLOAT: f64 = 9_007_199_254_740_992.0;
 
 /// Makes a string of each number that would lose digits, such as an average within `jsonb`.
 pub(super) fn quote_long_numbers(json: String) -> String {
@@ -37,10 +40,37 @@ pub(super) fn quote_long_numbers(json: String) -> String {
     quoted + &json[copied..]
 }
 
+/// Whether a node would return another number. It stores an integer of 64 bits as it is, and all others as doubles.
 fn is_long(number: &str) -> bool {
+    if number.parse::<i64>().is_ok() || number.parse::<u64>().is_ok() {
+        return false;
+    }
+    let Ok(double) = serde_json::from_str::<f64>(number) else {
+        // A node refuses a number above the range of a double, so a short one is rejected and never changed.
+        return digits(number).len() > MAX_DIGITS;
+    };
+    let returned = Value::from(double).to_string();
+    // The nearest double has the same sign and magnitude, so only the digits can differ.
+    digits(number) != digits(&returned) && !is_large_float(number, double)
+}
+
+/// Whether `number` is `double` as PostgreSQL may print a large `float8`, which must stay a number.
+///
+/// The server avoids a decimal that lies halfway between two doubles. So it prints `1e23` as `9.999999999999999e+22`.
+fn is_large_float(number: &str, double: f64) -> bool {
+    let written = digits(number);
+    if !number.contains("e+") || !(1..=MAX_DIGITS).contains(&written.len()) {
+        return false;
+    }
+    let decimals = written.len() - 1;
+    let rounded = format!("{double:.decimals$e}");
+    double.abs() >= LARGE_FLOAT && digits(&rounded) == written
+}
+
+/// The significant digits.
+fn digits(number: &str) -> String {
     let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
-    let digits = mantissa.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit).count();
-    digits > MAX_DIGITS && number.parse::<i64>().is_err() && number.parse::<u64>().is_err()
+    mantissa.trim_matches(['-', '0', '.']).replace('.', "")
 }
 
 /// A document without its other fields. None if it has no others.
@@ -87,6 +117,23 @@ mod tests {
             quote_long_numbers(long.to_owned()),
             r#"{"ü\\":"-1.23456789012345678","b":["18446744073709551617"]}"#
         );
+    }
+
+    #[test]
+    fn number_stays_only_if_it_survives_a_double() {
+        let changed = ["90071992547409.93", "0.12345678901234567", "9007199254740993.0", "-1e-400", "4e-324"];
+        for number in changed {
+            assert_eq!(quote_long_numbers(number.to_owned()), format!("\"{number}\""));
+        }
+        for number in ["90071992547409.94", "0.30000000000000004", "-0.0", "0.10", "1E-7", "100000000000000000000"] {
+            assert_eq!(quote_long_numbers(number.to_owned()), number);
+        }
+    }
+
+    #[test]
+    fn floats_as_postgres_prints_them_stay_numbers() {
+        let floats = "[9.999999999999999e+22, 1.7976931348623157e+308, 5e-324, 900719925474099.2, 131.00003051757812]";
+        assert_eq!(quote_long_numbers(floats.to_owned()), floats);
     }
 
     #[test]
