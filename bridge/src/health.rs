@@ -29,6 +29,8 @@ pub(crate) struct Route {
     /// Messages or rows that have reached their next place.
     pub(crate) carried: Counter,
     lost: Counter,
+    /// The lost messages that have never had a number in their stream, so that no receiver can count them.
+    pub(crate) unstored: Counter,
     rejected: Counter,
     /// Rows of `peat_rejects`.
     pub(crate) rejects: Gauge,
@@ -77,6 +79,12 @@ impl Route {
     pub(crate) fn lose(&self, count: u64, reason: impl Display) {
         self.lost.inc_by(count);
         self.warn("lost", format_args!("{count} lost, {} since the start: {reason}", self.lost.get()));
+    }
+
+    /// Counts messages that a sender loses before they are in its stream.
+    pub(crate) fn lose_unstored(&self, count: u64, reason: impl Display) {
+        self.unstored.inc_by(count);
+        self.lose(count, reason);
     }
 
     /// Counts a message, document or row that was quarantined.

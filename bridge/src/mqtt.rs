@@ -105,7 +105,10 @@ async fn receive(
                 is_full = queued.is_err();
                 match queued {
                     Ok(queued) => drop(at_most_once.send(queued).await),
-                    Err(_) => subscription.status.route.lose(1, "the stream takes no messages, and QoS 0 cannot wait"),
+                    Err(_) => subscription
+                        .status
+                        .route
+                        .lose_unstored(1, "the stream takes no messages, and QoS 0 cannot wait"),
                 }
             }
             Event::Message(message, Some(id)) => {

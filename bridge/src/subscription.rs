@@ -116,9 +116,9 @@ impl Subscription {
         let mut accepted = None;
         let mut all = filters.present.iter().chain(&filters.earlier);
         match all.find_map(|topics| topics.matches(&message.topic)) {
-            None => route.lose(1, format_args!("`{}` is not in `{}`", message.topic, filters.text())),
+            None => route.lose_unstored(1, format_args!("`{}` is not in `{}`", message.topic, filters.text())),
             Some(found) => match self.site.as_deref().or(found.site).filter(|site| is_name(site)) {
-                None => route.lose(1, format_args!("`{}` does not have the name of one site", message.topic)),
+                None => route.lose_unstored(1, format_args!("`{}` does not have the name of one site", message.topic)),
                 Some(site) => {
                     let site = site.to_owned();
                     let topic = found.carried.to_owned();

@@ -73,9 +73,13 @@ fn losses(epoch: &Epoch) -> Vec<String> {
         ));
     }
     if let Some(count @ 1..) = epoch.receipt.as_ref().map(|receipt| receipt.lost_unlisted) {
-        losses.push(format!(
-            "{count} messages were too large, invalid, expired, discarded or in older gaps. See the receiver's log."
-        ));
+        // Only a sender writes a receipt that has losses and has passed no message.
+        let reason = if epoch.next() == 0 {
+            "were lost before the sender could store them. See the sender's log"
+        } else {
+            "were too large, invalid, expired, discarded, refused in part or in older gaps. See the receiver's log"
+        };
+        losses.push(format!("{count} messages {reason}."));
     }
     if let count @ 1.. = given_up(epoch) {
         losses.push(format!(

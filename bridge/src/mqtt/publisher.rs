@@ -51,12 +51,12 @@ impl Publisher {
                 }
             };
             let (count, unsendable) = self.send_all(&client, &site, &messages).await;
-            let Outcome { taken, failure } = wait_for_answers(&mut events, count).await;
+            let Outcome { taken, failure, .. } = wait_for_answers(&mut events, count).await;
             self.retained.save(&site, &messages[..taken], &self.status.route).await?;
             // Further answers may follow a refusal, and Mosquitto 2.0.11 closes the connection after one.
             let must_reconnect = failure.is_some();
             // The consumer may have started a new session.
-            let _ = answer.send(Outcome { taken, failure: failure.or(unsendable) });
+            let _ = answer.send(Outcome::new(taken, failure.or(unsendable)));
             if must_reconnect {
                 // Without a pause: the consumer makes one for this writer, and the others need not wait.
                 (client, events) = self.connect().await?;
@@ -85,7 +85,7 @@ impl Publisher {
         for id in self.retained.ids().await? {
             let Some((site, message)) = self.retained.read(&id).await? else { continue };
             let (count, _) = self.send_all(&client, &site, &[message]).await;
-            let Outcome { taken, failure } = wait_for_answers(&mut events, count).await;
+            let Outcome { taken, failure, .. } = wait_for_answers(&mut events, count).await;
             restored += taken;
             if let Some(failure) = failure {
                 self.status
@@ -179,7 +179,7 @@ impl Answers {
 
     fn outcome(&self, count: usize) -> Option<Outcome> {
         let failure = self.later.get(&self.taken).cloned().flatten();
-        (self.taken == count || failure.is_some()).then_some(Outcome { taken: self.taken, failure })
+        (self.taken == count || failure.is_some()).then_some(Outcome::new(self.taken, failure))
     }
 }
 
@@ -198,7 +198,7 @@ mod tests {
                     answers.apply(Event::Acknowledged { id: [99, 100, 1][*place], failure });
                     answers.outcome(3)
                 });
-                let Outcome { taken, failure } = outcome.unwrap();
+                let Outcome { taken, failure, .. } = outcome.unwrap();
                 assert_eq!((taken, failure.is_some()), (refused, refused < 3), "{order:?}");
             }
         }
@@ -212,6 +212,6 @@ mod tests {
         }
         assert!(answers.outcome(2).is_none());
         answers.apply(Event::TooLarge);
-        assert!(matches!(answers.outcome(2), Some(Outcome { taken: 0, failure: Some(Failure::Doubtful(_)) })));
+        assert!(matches!(answers.outcome(2), Some(Outcome { taken: 0, failure: Some(Failure::Doubtful(_)), .. })));
     }
 }

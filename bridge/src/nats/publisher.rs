@@ -59,8 +59,8 @@ impl Publisher {
                 }
             }
             // After an error, the consumer takes the missing answer for a failure.
-            let Outcome { taken, failure } = self.publish(&connection, checked).await?;
-            let _ = answer.send(Outcome { taken, failure: failure.or(unsendable) });
+            let Outcome { taken, failure, .. } = self.publish(&connection, checked).await?;
+            let _ = answer.send(Outcome::new(taken, failure.or(unsendable)));
         }
     }
 
@@ -105,11 +105,11 @@ impl Publisher {
         for (taken, answer) in answers.into_iter().take(allowed).enumerate() {
             if let Err(error) = answer.await {
                 let failure = self.failure(connection, &subjects[taken], &error).await?;
-                return Ok(Outcome { taken, failure: Some(failure) });
+                return Ok(Outcome::new(taken, Some(failure)));
             }
         }
         let reason = denied.map(|index| format!("the server does not permit the subject `{}`", subjects[index]));
-        Ok(Outcome { taken: allowed, failure: reason.map(Failure::Rejected) })
+        Ok(Outcome::new(allowed, reason.map(Failure::Rejected)))
     }
 
     /// A stream that is full or away is waited for, and so is the first one of the route.

@@ -34,7 +34,7 @@ struct Subscriber {
 impl Drop for Subscriber {
     fn drop(&mut self) {
         if let count @ 1.. = self.waiting.len() {
-            self.route.lose(count as u64, "the node has not stored them before the subscription ended");
+            self.route.lose_unstored(count as u64, "the node has not stored them before the subscription ended");
         }
     }
 }
@@ -71,7 +71,7 @@ async fn read(mut wire: Wire, queue: queue::Sender<Message>, status: Status) -> 
             Operation::Message(message) => {
                 let bytes = message.size() + HEADER_BYTES * message.headers.len();
                 if !queue.has_space_for(bytes) || !queue.send(message, bytes).await {
-                    route.lose(1, "Core NATS sends faster than the node stores: use `jetstream`");
+                    route.lose_unstored(1, "Core NATS sends faster than the node stores: use `jetstream`");
                 }
             }
             Operation::Pong => status.working(),

@@ -69,8 +69,17 @@ impl fmt::Display for Failure {
 pub(crate) struct Outcome {
     /// It has taken this many of the first messages.
     pub(crate) taken: usize,
+    /// It has dropped a part of this many of those, which therefore count as lost.
+    pub(crate) incomplete: u64,
     /// Why it has not taken the next one.
     pub(crate) failure: Option<Failure>,
+}
+
+impl Outcome {
+    /// That of a destination which takes only whole messages.
+    pub(crate) const fn new(taken: usize, failure: Option<Failure>) -> Self {
+        Self { taken, incomplete: 0, failure }
+    }
 }
 
 /// Messages for a destination, in their order.

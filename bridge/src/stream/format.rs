@@ -55,6 +55,11 @@ pub(crate) fn now() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
+/// A value for [`EpochId::epoch`].
+pub(crate) fn new_epoch() -> String {
+    format!("{:016x}", uuid::Uuid::new_v4().as_u64_pair().1)
+}
+
 pub(crate) fn collection(stream: &str) -> String {
     format!("{COLLECTION_PREFIX}{stream}")
 }

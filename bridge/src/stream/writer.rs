@@ -5,7 +5,7 @@ mod session;
 mod space;
 
 use super::backlog::Backlog;
-use super::format::{BATCH_BYTES, BATCH_MESSAGES, Message};
+use super::format::{self, BATCH_BYTES, BATCH_MESSAGES, Message};
 use crate::health::{Retry, Status, back_off};
 use crate::node::Node;
 use crate::queue;
@@ -91,13 +91,25 @@ pub(crate) struct Writer {
     waiting: VecDeque<Request>,
     /// The backlogs of the last session, by site.
     earlier: BTreeMap<String, Backlog>,
+    /// An epoch without messages, whose receipt counts those that this process has lost before it could store them.
+    loss_epoch: String,
+    /// The count in that receipt.
+    recorded_losses: u64,
 }
 
 impl Writer {
     pub(crate) fn new(settings: Settings, node: &Node, status: Status) -> (Self, WriterHandle) {
         let (sender, requests) = queue::channel();
-        let writer =
-            Self { settings, node: node.clone(), status, requests, waiting: VecDeque::new(), earlier: BTreeMap::new() };
+        let writer = Self {
+            settings,
+            node: node.clone(),
+            status,
+            requests,
+            waiting: VecDeque::new(),
+            earlier: BTreeMap::new(),
+            loss_epoch: format::new_epoch(),
+            recorded_losses: 0,
+        };
         (writer, WriterHandle(sender))
     }
 
@@ -145,6 +157,18 @@ impl Writer {
         result
     }
 
+    /// Lets `peat-bridge status` show the losses that no receiver can count.
+    async fn record_losses(&mut self, session: &mut Session) -> Result<()> {
+        let count = self.status.route.unstored.get();
+        if count == self.recorded_losses {
+            return Ok(());
+        }
+        if session.put_losses(&self.loss_epoch, count).await? {
+            self.recorded_losses = count;
+        }
+        Ok(())
+    }
+
     async fn serve(&mut self, session: &mut Session) -> Result<()> {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -161,12 +185,13 @@ impl Writer {
                     for site in session.sites() {
                         session.tidy(&site).await?;
                     }
+                    self.record_losses(session).await?;
                     session.report().await?;
                     is_blocked = false;
                 }
                 requests = self.requests.receive_all(), if self.waiting.is_empty() => {
                     if requests.is_empty() {
-                        return Ok(());
+                        return self.record_losses(session).await;
                     }
                     self.waiting = requests.into();
                     self.gather().await;

@@ -53,6 +53,12 @@ pub(crate) struct Forwarder {
     route: Arc<Route>,
 }
 
+/// How much of a successful request the server has kept.
+enum Taken {
+    Whole,
+    InPart,
+}
+
 /// Why a request has failed.
 struct Refusal {
     failure: Failure,
@@ -90,7 +96,11 @@ impl Forwarder {
     async fn deliver(&self, Delivery { site, messages, outcome: answer, .. }: Delivery) {
         let mut outcome = Outcome::default();
         for message in messages {
-            outcome.failure = self.forward(&site, message).await.err();
+            match self.forward(&site, message).await {
+                Ok(Taken::Whole) => {}
+                Ok(Taken::InPart) => outcome.incomplete += 1,
+                Err(failure) => outcome.failure = Some(failure),
+            }
             if outcome.failure.is_some() || answer.is_closed() {
                 break;
             }
@@ -100,11 +110,18 @@ impl Forwarder {
     }
 
     /// Halves a request that is too large for the server, until it takes the parts. They keep their order.
-    async fn forward(&self, site: &str, message: Message) -> Result<(), Failure> {
+    async fn forward(&self, site: &str, message: Message) -> Result<Taken, Failure> {
         let mut parts = vec![body::in_standard_encoding(self.protocol, message)];
-        let mut result = Ok(());
+        let mut result = Ok(Taken::Whole);
         while let Some(part) = parts.pop() {
-            let Err(Refusal { failure, is_too_large }) = self.post(site, part.clone()).await else { continue };
+            let Refusal { failure, is_too_large } = match self.post(site, part.clone()).await {
+                Ok(Taken::Whole) => continue,
+                Ok(Taken::InPart) => {
+                    result = result.and(Ok(Taken::InPart));
+                    continue;
+                }
+                Err(refusal) => refusal,
+            };
             match if is_too_large { body::halve(self.protocol, &part) } else { None } {
                 Some([first, second]) => parts.extend([second, first]),
                 // The other parts still go, and the quarantine then gets the whole request.
@@ -115,7 +132,7 @@ impl Forwarder {
         result
     }
 
-    async fn post(&self, site: &str, message: Message) -> Result<(), Refusal> {
+    async fn post(&self, site: &str, message: Message) -> Result<Taken, Refusal> {
         let unavailable = |error: reqwest::Error| {
             // The path and the query may have a token.
             let origin = error.url().map(|url| url.origin().ascii_serialization());
@@ -148,8 +165,9 @@ impl Forwarder {
                     count.unsigned_abs(),
                     format_args!("the server has refused items of {site}: {}", shown(&error_message, &secrets)),
                 );
+                return Ok(Taken::InPart);
             }
-            return Ok(());
+            return Ok(Taken::Whole);
         }
         if status == StatusCode::NOT_FOUND && self.takes_another_signal(site, &path).await {
             return Err(

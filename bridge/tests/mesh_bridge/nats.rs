@@ -544,3 +544,21 @@ async fn jetstream_stores_a_message_of_two_routes_under_both_subjects() {
     let stream = context.get_stream("HUB").await.unwrap();
     assert_eq!(stream.cached_info().state.messages, 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_lists_the_messages_that_find_no_site() {
+    let Some(server) = nats(&[]).await else { return };
+    let node = node(None, &[]).await;
+    let rule = "send: [{stream: down, subjects: order, prefix: '{site}'}]";
+    let mut bridge = Bridge::ready(&node, &format!("nats: {{url: 'nats://{}', {rule}}}", server.address)).await;
+    let client = connect(&server).await;
+    for subject in ["all.order", "no:name.order"] {
+        client.publish(subject, "".into()).await.unwrap();
+    }
+    bridge.wait_for_metric("lost_total", "send/down", 2).await;
+    assert_eq!(bridge.process.end("TERM"), Some(0));
+    bridge.spawn();
+    bridge.wait_until_ready().await;
+    let status = bridge.run(&["status"]);
+    assert!(status.contains(": 2 messages were lost before the sender could store them"), "{status}");
+}

@@ -355,3 +355,16 @@ async fn changed_certificate_file_applies_without_a_restart() {
     files.write("trusted", &authority.pem());
     hub.wait_for_metric("carried_total", "receive/prometheus", 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_lists_a_request_that_the_server_refuses_in_part() {
+    let node = node(None, &[]).await;
+    let routes = Router::new().route("/v1/logs", post(r#"{"partialSuccess":{"rejectedLogRecords":"7"}}"#));
+    let mut hub_bridge = hub_with(&node, routes, "", "").await;
+    let sender = Sender::start(&node, "aurora", "").await;
+    assert_eq!(sender.post("{}").await, 200);
+    hub_bridge.wait_for_metric("carried_total", "receive/otlp", 1).await;
+    assert_eq!(hub_bridge.process.end("TERM"), Some(0));
+    let status = hub_bridge.run(&["status"]);
+    assert!(status.contains(": 1 messages were") && status.contains("refused in part"), "{status}");
+}

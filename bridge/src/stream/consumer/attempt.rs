@@ -43,7 +43,7 @@ pub(super) struct Finished {
     pub(super) delivered: Range<u64>,
     /// This many of them have gone to the quarantine.
     pub(super) rejected: u64,
-    /// This many of them have gone nowhere.
+    /// This many of them have gone nowhere, or have arrived only in part.
     pub(super) lost: u64,
     pub(super) failure: Option<Failure>,
     pub(super) retries: RetryCounts,
@@ -103,8 +103,9 @@ impl Attempt {
             }
             let most = if self.goes_singly { 1 } else { left.len() };
             let count = left[..most].iter().take_while(|message| self.reason_to_skip(message).is_none()).count();
-            let Outcome { taken, failure } = self.hand_over(self.next(), &left[..count]).await;
+            let Outcome { taken, incomplete, failure } = self.hand_over(self.next(), &left[..count]).await;
             route.carried.inc_by(taken as u64);
+            self.finished.lost += incomplete;
             self.advance(taken as u64);
             if let Some(failure) = failure {
                 self.goes_singly = true;
@@ -209,7 +210,7 @@ impl Attempt {
         // Without a destination, the answer is dropped too.
         let delivery = Delivery { site, origin: format!("{writer}:{epoch}"), first, messages, outcome };
         let _ = self.consumer.destination.send(delivery).await;
-        let ended = || Outcome { taken: 0, failure: Some(Failure::unavailable("the connection has ended")) };
+        let ended = || Outcome::new(0, Some(Failure::unavailable("the connection has ended")));
         answer.await.unwrap_or_else(|_| ended())
     }
 

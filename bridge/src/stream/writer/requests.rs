@@ -47,8 +47,10 @@ pub(super) fn address(waiting: &mut VecDeque<Request>, receivers: &Receivers, ro
             }
             None => {
                 let topic = &request.message.topic;
-                route
-                    .lose(1, format_args!("`{topic:.200}` is for all sites, and no site has received this stream yet"));
+                route.lose_unstored(
+                    1,
+                    format_args!("`{topic:.200}` is for all sites, and no site has received this stream yet"),
+                );
                 let _ = request.answer.send(Accepted::Lost);
             }
         }

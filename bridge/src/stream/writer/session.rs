@@ -8,7 +8,7 @@ use crate::node::{self, MAX_EDITS, NO_KEY, NO_VOLUME, Node, NodeInfo};
 use crate::stream::backlog::{Backlog, Step};
 use crate::stream::epoch::{ARCHIVE_TIME, Pending, Stored};
 use crate::stream::feed::{Feed, Update};
-use crate::stream::format::{self, Content, EpochId, Extent, Head, MAX_DOCUMENT_BYTES, Message, Part};
+use crate::stream::format::{self, Content, EpochId, Extent, Head, MAX_DOCUMENT_BYTES, Message, Part, Receipt};
 use crate::stream::window::Promotion;
 use anyhow::{Context as _, Result, bail, ensure};
 use peat_cli::output::size;
@@ -69,7 +69,7 @@ impl Session {
             node: node.clone(),
             info,
             status: status.clone(),
-            epoch: format!("{:016x}", uuid::Uuid::new_v4().as_u64_pair().1),
+            epoch: format::new_epoch(),
             space,
             disk_read_at: Instant::now(),
             is_full: false,
@@ -243,6 +243,15 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Writes the receipt of an epoch that has only `count` lost messages. False if the node refuses it.
+    pub(super) async fn put_losses(&mut self, epoch: &str, count: u64) -> Result<bool> {
+        let site = self.settings.site.clone().unwrap_or_else(|| format::HUB.to_owned());
+        let receipt = Receipt { lost_unlisted: count, ..Receipt::default() };
+        let step = Step::ArchiveReceipt { epoch: epoch.to_owned(), receipt };
+        let refusal = self.execute(&site, &[step]).await?;
+        Ok(refusal.is_none())
     }
 
     /// The batch is on a volume in its new slot before it leaves the old one. False if it stays where it is.
