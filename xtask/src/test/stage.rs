@@ -17,8 +17,8 @@ pub(crate) const PHASES: [&[Lane]; 3] = [
     ],
     &[
         &[Stage::Pods],
-        &[Stage::ControlPlane],
-        &[Stage::Nodes],
+        // An idle API server costs processor time too. Beside the many tests of nodes, it would run for the whole phase.
+        &[Stage::ControlPlane, Stage::Nodes],
         &[Stage::Workloads],
         // The unit tests come last, because they keep the cores busy while the last tests of other stages wait.
         &[Stage::Generated, Stage::Chart, Stage::Unit],
