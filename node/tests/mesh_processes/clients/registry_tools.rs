@@ -155,6 +155,7 @@ async fn tags_and_catalog_come_in_pages_and_a_delete_reaches_a_site() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn conformance_suite_passes_in_all_groups() {
     let Some(tools) = installed(&CONFORMANCE).await else { return };
     let hub = node(&["--registry-push"]).await;
