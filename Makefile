@@ -62,9 +62,10 @@ test-node-faults: ## many kills of nodes, and a soak
 	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_library_have_no_data_race
 	cargo xtask soak --for $(SOAK)
 
-test-pod-faults: ## chaos in a cluster, and random edits of stores
+test-pod-faults: ## chaos in a cluster, random edits of stores, and the time of an uninstall
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
 	PEAT_STORE_STEPS=$(STORE_STEPS) cargo xtask test --only pods --filter store_faults::
+	cargo xtask test --only pods --filter uninstall_takes
 
 test-many-sites: ## a hub with hundreds of sites
 	PEAT_DELIVERY_SITES=$(NODES) cargo xtask test --only control-plane --filter many_sites

@@ -1,5 +1,6 @@
 //! `helm uninstall` leaves only the CRDs and running applications.
 
+use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -9,7 +10,6 @@ use peat_tests::e2e::{
     mesh::{self, Mesh},
 };
 
-/// The documented limit.
 const UNINSTALL_LIMIT: Duration = Duration::from_secs(30);
 
 /// Prints the names of Secrets, except authorities that sites know, which stay. Another test has a hub.
@@ -19,6 +19,20 @@ const OTHER_SECRETS: &str = r#"-o=go-template={{range .items}}{{$kept := false}}
 
 #[tokio::test]
 async fn uninstall_leaves_only_crds_and_running_pods() -> Result<()> {
+    uninstall_and_install_again().await.map(drop)
+}
+
+/// Beside other tests, this would measure the load of the machine. `make test-pod-faults` runs it alone.
+#[tokio::test]
+#[ignore = "long"]
+async fn uninstall_takes_at_most_30_seconds() -> Result<()> {
+    let took = uninstall_and_install_again().await?;
+    ensure!(took <= UNINSTALL_LIMIT, "the uninstall took {took:?}");
+    Ok(())
+}
+
+/// Returns the time that the uninstall took.
+async fn uninstall_and_install_again() -> Result<Duration> {
     let (release, _guard) = Release::exclusive().await?;
     let mesh = Mesh::create(release, "farewell").await?;
     let namespace = mesh.namespace.name();
@@ -27,7 +41,7 @@ async fn uninstall_leaves_only_crds_and_running_pods() -> Result<()> {
     let started = Instant::now();
     release.cluster.helm(["uninstall", RELEASE_NAME, "--namespace", NAMESPACE, "--wait"]).await?;
     let took = started.elapsed();
-    ensure!(took <= UNINSTALL_LIMIT, "the uninstall took {took:?}");
+    writeln!(std::io::stderr(), "the uninstall took {took:?}")?;
     check_nothing_is_left(release).await?;
     // Documents do not pass through the operator.
     members[0].put("soundings", "after", "{}").await?;
@@ -43,7 +57,7 @@ async fn uninstall_leaves_only_crds_and_running_pods() -> Result<()> {
     for member in mesh.restart(namespace, "buoy", 2).await? {
         member.wait_for_document("soundings", "after").await?;
     }
-    Ok(())
+    Ok(took)
 }
 
 async fn check_nothing_is_left(release: &Release) -> Result<()> {
