@@ -297,7 +297,7 @@ announce() { hub patch peatmesh coast --type merge -p "{\"spec\": {\"expose\": {
 
 is_connected() { hub peat sites | grep -E "^$1 +[A-Za-z]+ +Connected "; }
 # With `! is_connected`, a failure of the plugin would count as success.
-is_not_connected() { hub peat sites >sites && ! grep -E "^$1 +[A-Za-z]+ +Connected " sites; }
+is_not_connected() { hub peat sites >table && ! grep -E "^$1 +[A-Za-z]+ +Connected " table; }
 is_away() { hub peat sites | grep -E "^$1 +[A-Za-z]+ +Away "; }
 needs_attention() { hub peat sites --needs-attention | grep "^$1 "; }
 
