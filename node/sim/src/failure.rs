@@ -141,6 +141,14 @@ pub enum Problem {
         /// The field.
         what: String,
     },
+    /// A node sends one frame again and again.
+    #[error("node {node:?} repeats a frame without pause: {frame}")]
+    Storm {
+        /// The node.
+        node: PeerId,
+        /// The frame.
+        frame: String,
+    },
     /// A queue exceeds its bound.
     #[error("node {node:?} has {holds} {queue}, over the limit of {most}")]
     Overflow {

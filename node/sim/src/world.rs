@@ -27,6 +27,7 @@ mod releases;
 mod setup;
 mod short_lived;
 mod sites;
+mod storms;
 mod unsent;
 
 use super::failure::Problem;
@@ -239,6 +240,7 @@ pub(super) struct World {
     /// What the partition cuts.
     cut: Cut,
     in_flight: InFlight,
+    repeats: storms::Repeats,
     /// The first queue bound that was exceeded, or key that was named to a node that does not hold it.
     violation: Option<Problem>,
     /// Unanswered writes that must survive once acknowledged.

@@ -46,8 +46,9 @@ const COMBINED_REGRESSIONS: [(u64, usize); 13] = [
 ];
 
 /// The same, of runs with mishaps.
-const MISHAP_REGRESSIONS: [(u64, usize); 35] = [
+const MISHAP_REGRESSIONS: [(u64, usize); 36] = [
     (14, 2),
+    (18, 2),
     (68, 2),
     (93, 2),
     (137, 2),

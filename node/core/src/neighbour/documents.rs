@@ -80,11 +80,12 @@ impl Neighbour {
             (None, Some(_)) => Exchange::REQUEST,
             (Some(_), None) => Exchange::SEND_ALL,
             (Some(ours), Some(theirs)) => {
-                // While this node's disk or memory is full, the peer holds most changes back, so a request for them
-                // would be in vain.
-                let is_in_vain = full_disk::is_request_in_vain(self.local_fault(local), key, &ours, &theirs);
-                // A node that shuts down accepts no documents, so it must not ask for the peer's changes first.
-                let may_ask_first = !has_asked && self.flow().receives(key) && !local.is_leaving && !is_in_vain;
+                // A node that shuts down accepts no documents. While its disk or memory is full, the peer holds most
+                // changes back. A request would then be in vain. Worse, a peer that cannot merge either would answer it
+                // with a request, and the two would ask each other without end.
+                let is_in_vain =
+                    local.is_leaving || full_disk::is_request_in_vain(self.local_fault(local), key, &ours, &theirs);
+                let may_ask_first = !has_asked && self.flow().receives(key) && !is_in_vain;
                 let exchange = compare_revisions(local, key, &ours, theirs, may_ask_first, batch)?;
                 Exchange { request: exchange.request && !is_in_vain, ..exchange }
             }

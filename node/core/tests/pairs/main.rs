@@ -40,6 +40,7 @@ mod restricted_pods;
 mod settings;
 mod shutdown;
 mod site_budgets;
+mod storms;
 mod thin_links;
 mod timestamps;
 mod tombstones;

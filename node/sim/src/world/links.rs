@@ -74,6 +74,7 @@ impl World {
             }
             NetworkAction::Send { conn, peer, priority, frame } => {
                 self.frames += 1;
+                self.check_repeats(node, conn, &frame);
                 self.bytes += frame.len() as u64;
                 let queued = self.queue_on_link(node, conn, &frame);
                 let bytes = frame.len();

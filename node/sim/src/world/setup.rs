@@ -96,6 +96,7 @@ impl World {
             side: vec![0; scenario.nodes],
             cut: Cut::Both,
             in_flight: InFlight::default(),
+            repeats: super::storms::Repeats::default(),
             violation: None,
             pending: BTreeMap::new(),
             changes: BTreeMap::new(),
