@@ -20,9 +20,9 @@ pub struct PeatMeshStatus {
     pub observed_generation: Option<i64>,
 
     /// Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
-    /// ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined,
-    /// HubConnected and HubStoresWrites with `spec.join`, and ReleasesHealthy with deliveries to a site. Reconciling or
-    /// Stalled is true while the stores differ from the spec.
+    /// ConfigMapsApplied, PodsLinked, Covered, DiskAvailable and MemoryAvailable are there only while they are false.
+    /// Exposed goes with `spec.expose`, Joined, HubConnected and HubStoresWrites with `spec.join`, and ReleasesHealthy
+    /// with deliveries to a site. Reconciling or Stalled is true while the stores differ from the spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,

@@ -66,7 +66,7 @@ pub struct FilePutArgs {
     /// File or directory to read, or `-` for standard input
     #[arg(value_name = "PATH")]
     pub source: PathBuf,
-    /// Name in the mesh. If it ends with `/`, the last part of PATH is appended [default: the last part of PATH]
+    /// Name in the mesh. If it ends with `/`, the last part of SOURCE is appended [default: the last part of SOURCE]
     pub name: Option<String>,
     /// Content type with which HTTP serves the file, such as `image/jpeg`
     #[arg(long, value_name = "TYPE")]

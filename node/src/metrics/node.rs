@@ -56,7 +56,11 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
             "Documents written on this node that no peer has confirmed",
             stats.unsent.documents as u64,
         ),
-        ("unsent_age_seconds", "Age of the oldest of those writes", age(stats.unsent).unwrap_or_default().as_secs()),
+        (
+            "unsent_age_seconds",
+            "Age of the oldest write that no peer has confirmed",
+            age(stats.unsent).unwrap_or_default().as_secs(),
+        ),
         ("not_at_hub_documents", "Documents of this site that the hub has not confirmed", not_at_hub.documents as u64),
         (
             "not_at_hub_age_seconds",
@@ -65,7 +69,7 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
         ),
         (
             "not_at_hub_reason",
-            "Why the hub has not confirmed them: 0 none or in transit, 1 offline, 2 sync off, 3 refused by policy, 4 not \
+            "Why writes are not at the hub: 0 none or in transit, 1 offline, 2 sync off, 3 refused by policy, 4 not \
              held, 5 disk full, 6 disk failed, 7 clock, 8 earlier release, 9 memory, 10 budget at the hub, 11 budget \
              of the link",
             not_at_hub.obstacle as u64,
@@ -84,7 +88,7 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
             stats.leftovers as u64,
         ),
         ("metered_bytes", "Bytes on metered paths in this month", metered.bytes),
-        ("metered_budget_bytes", "Their limit, or 0", metered.budget.unwrap_or(0)),
+        ("metered_budget_bytes", "Monthly limit of the bytes on metered paths, or 0", metered.budget.unwrap_or(0)),
         ("radio_silence", "1 while the node keeps radio silence", u64::from(node.keeps_radio_silence())),
         ("sync_active", "1 while sync is on", u64::from(stats.sync_active)),
         (
@@ -93,7 +97,7 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
             u64::from(stats.replication != Replication::Replicated),
         ),
         ("disk_budget_bytes", "Disk space at which the node refuses puts", disk.budget),
-        ("disk_used_bytes", "Use of that by documents, histories, files, journals and room to compact", disk.used),
+        ("disk_used_bytes", "Disk space of documents, histories, files, journals and room to compact", disk.used),
         ("disk_pressure", "0 none, 1 nearly full, 2 full: puts are refused, 3 peers pause too", disk.level as u64),
         ("memory_limit_bytes", "Limit of the control group, or memory of the machine", stats.memory.limit as u64),
         (
@@ -101,7 +105,7 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
             "Memory of keys at which the node refuses new images and attachments",
             stats.memory.budget as u64,
         ),
-        ("memory_used_bytes", "Use of that by images, attachments and the caches of keys", stats.memory.used as u64),
+        ("memory_used_bytes", "Memory that images, attachments and the caches of keys use", stats.memory.used as u64),
         (
             "memory_pressure",
             "0 none, 1 nearly full, 2 full: new images and attachments are refused, 3 peers pause too",

@@ -1533,9 +1533,9 @@ spec:
               conditions:
                 description: |-
                   Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
-                  ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined,
-                  HubConnected and HubStoresWrites with `spec.join`, and ReleasesHealthy with deliveries to a site. Reconciling or
-                  Stalled is true while the stores differ from the spec.
+                  ConfigMapsApplied, PodsLinked, Covered, DiskAvailable and MemoryAvailable are there only while they are false.
+                  Exposed goes with `spec.expose`, Joined, HubConnected and HubStoresWrites with `spec.join`, and ReleasesHealthy
+                  with deliveries to a site. Reconciling or Stalled is true while the stores differ from the spec.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -3304,9 +3304,9 @@ spec:
               conditions:
                 description: |-
                   Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
-                  ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined,
-                  HubConnected and HubStoresWrites with `spec.join`, and ReleasesHealthy with deliveries to a site. Reconciling or
-                  Stalled is true while the stores differ from the spec.
+                  ConfigMapsApplied, PodsLinked, Covered, DiskAvailable and MemoryAvailable are there only while they are false.
+                  Exposed goes with `spec.expose`, Joined, HubConnected and HubStoresWrites with `spec.join`, and ReleasesHealthy
+                  with deliveries to a site. Reconciling or Stalled is true while the stores differ from the spec.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
