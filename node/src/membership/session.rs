@@ -251,7 +251,8 @@ impl Session {
     async fn report_link_state(&mut self, named: &BTreeSet<PeerId>) -> Result<(), SessionError> {
         let connected_peers = u32::try_from(self.node.status().connected_peers).unwrap_or(u32::MAX);
         let uncovered = !self.node.hold().is_all() && !self.node.view().is_some_and(|view| view.stats.is_covered);
-        let link = proto::LinkState { connected_peers, uncovered, storage: Some(self.storage.state(named)) };
+        let storage = self.storage.state(named, self.expects_peers);
+        let link = proto::LinkState { connected_peers, uncovered, storage: Some(storage) };
         if let Some((last, at)) = &self.reported_link
             && (*last == link || last.storage == link.storage && at.elapsed() < LINK_STATE_INTERVAL)
         {

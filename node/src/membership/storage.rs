@@ -58,10 +58,12 @@ impl StorageReport {
         });
     }
 
-    /// The present state. `named`: the peers that the operator names.
-    pub(super) fn state(&mut self, named: &BTreeSet<PeerId>) -> StorageState {
-        if !self.is_synced {
-            self.is_synced = self.node.view().is_some_and(|view| is_synced(view.stats.first_sync, &view.peers, named));
+    /// The present state. `named`: the peers that the operator names. `expects_peers`: whether it expects more.
+    pub(super) fn state(&mut self, named: &BTreeSet<PeerId>, expects_peers: bool) -> StorageState {
+        if !self.is_synced
+            && let Some(view) = self.node.view()
+        {
+            self.is_synced = is_synced(view.stats.first_sync, &view.peers, named, expects_peers);
         }
         let drain_obstacle = self.drain.as_ref().and_then(|(result, _)| result.borrow().clone());
         let level = self.node.disk_use().level;
@@ -95,11 +97,13 @@ impl StorageReport {
 }
 
 /// The first sync also waits for a hub, and for pods that have yet to start. Neither has documents that a store must
-/// keep, so it is enough to have caught up with the pods that run.
-fn is_synced(first_sync: FirstSync, peers: &[PeerView], named: &BTreeSet<PeerId>) -> bool {
+/// keep, so it is enough to have caught up with the pods that run. But if the operator `expects_peers` for a store,
+/// another store has an older volume, which may have the only copy of the documents.
+fn is_synced(first_sync: FirstSync, peers: &[PeerView], named: &BTreeSet<PeerId>, expects_peers: bool) -> bool {
     match first_sync {
         FirstSync::Done => true,
         FirstSync::Running => false,
+        FirstSync::Alone | FirstSync::Waiting if expects_peers => false,
         FirstSync::Alone | FirstSync::Waiting => {
             named.iter().all(|id| peers.iter().any(|peer| peer.peer == *id && has_nothing_more(peer)))
                 && peers.iter().filter(|peer| peer.connected.is_some()).all(has_nothing_more)

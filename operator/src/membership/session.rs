@@ -181,7 +181,12 @@ impl Session {
                 self.link_deadlines.into_iter().flatten().filter(|deadline| *deadline > Instant::now()).min();
             tokio::select! {
                 () = sleep_until(link_deadline.unwrap_or(self.renew_at)), if link_deadline.is_some() => {}
-                () = sleep(STORE_POLL_INTERVAL), if self.store.is_some() => {}
+                () = sleep(STORE_POLL_INTERVAL), if self.store.is_some() => {
+                    // The store waits for an older volume. What ends that wait does not always wake the session.
+                    if self.sent_expects_peers {
+                        self.send_changes(&stream.outbound).await?;
+                    }
+                }
                 () = stop.cancelled() => return Err(JoinError::ShuttingDown),
                 reason = self.guard.closed() => return Err(match reason {
                     CloseReason::Deleted => JoinError::PodDeleted,
@@ -474,7 +479,9 @@ fn select_peers(context: &Context, member: &Member, mesh: &ValidatedMesh) -> (Pe
     let directory = &context.caches.directory;
     let Member { mesh_uid, endpoint_id, zone, .. } = member;
     // Before the peers, which then include one that is not expected any more.
-    let expects_peers = directory.expects_peers(mesh_uid, *endpoint_id, mesh.persistence.is_some());
+    let store = StoreSession::of(mesh, &member.subject.pod);
+    let awaits_volume = store.is_some_and(|store| context.caches.stores(mesh).awaited_store(store.ordinal).is_some());
+    let expects_peers = awaits_volume || directory.expects_peers(mesh_uid, *endpoint_id, mesh.persistence.is_some());
     (directory.peers_for(mesh_uid, *endpoint_id, zone.as_deref(), mesh.peers_per_node), expects_peers)
 }
 

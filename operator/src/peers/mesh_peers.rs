@@ -161,7 +161,7 @@ impl MeshPeers {
             // In a large mesh, a node has peers for its initial sync.
             !starting_with_documents.is_empty() && self.is_small()
         };
-        // A store has its documents on a volume, and need not wait for anybody.
+        // A store has its documents on a volume, and need not wait for pods.
         !self.stores.contains(&node) && (lacks_store || awaits_pod)
     }
 

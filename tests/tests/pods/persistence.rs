@@ -116,6 +116,43 @@ async fn stores_keep_every_write_whichever_pods_end() -> Result<()> {
 }
 
 #[tokio::test]
+async fn store_on_a_new_volume_is_not_durable_while_an_older_volume_has_the_documents() -> Result<()> {
+    let (release, _guard) = Release::shared().await?;
+    let mesh = Mesh::create(release, "older").await?;
+    let (cluster, namespace) = (&release.cluster, mesh.namespace.name());
+    let lost = volumes::provide(cluster, namespace, &["data-peat-store-coast-0"]).await?;
+    let mut volumes = volumes::provide(cluster, namespace, &["data-peat-store-coast-1"]).await?;
+    add_stores(&mesh).await?;
+    kubectl(&mesh, &["exec", "peat-store-coast-1", "--", "peat-node", "doc", "put", "soundings", "one", "{}"]).await?;
+    kubectl(&mesh, &["delete", "peatmesh", NAME]).await?;
+    wait_until_gone(&mesh, STORES).await?;
+    kubectl(&mesh, &["delete", "pvc", "data-peat-store-coast-0"]).await?;
+    volumes::remove(cluster, lost).await?;
+    volumes.extend(volumes::provide(cluster, namespace, &["data-peat-store-coast-0"]).await?);
+
+    mesh.apply().await?;
+    patch(&mesh, &format!("peatmesh/{NAME}"), json!({ "persistence": { "replicas": 1 } })).await?;
+    // The store's own report decides, so the mesh is judged only after that.
+    let synced = "-o=jsonpath={.items[*].status.conditions[?(@.type=='Synced')].status}";
+    let report = wait_for(TIMEOUT, "the report of the store", async || {
+        let report = kubectl(&mesh, &["get", "peatpeers", synced]).await.map_err(|error| format!("{error:#}"))?;
+        if report.trim().is_empty() { Err("none yet".to_owned()) } else { Ok(report) }
+    })
+    .await?;
+    assert_eq!(report.trim(), "False");
+    let waits = "--for=jsonpath={.status.conditions[?(@.type=='Durable')].reason}=OlderVolume";
+    kubectl(&mesh, &["wait", waits, "peatmesh", NAME, "--timeout=180s"]).await?;
+
+    patch(&mesh, &format!("peatmesh/{NAME}"), json!({ "persistence": { "replicas": 2 } })).await?;
+    add_stores(&mesh).await?;
+    kubectl(&mesh, &["exec", "peat-store-coast-0", "--", "peat-node", "doc", "get", "soundings", "one"]).await?;
+    kubectl(&mesh, &["delete", "peatmesh", NAME]).await?;
+    wait_until_gone(&mesh, STORES).await?;
+    mesh.namespace.delete().await?;
+    volumes::remove(cluster, volumes).await
+}
+
+#[tokio::test]
 async fn stores_keep_the_file_of_a_pod_that_has_ended() -> Result<()> {
     let (release, _guard) = Release::shared().await?;
     let mesh = Mesh::create(release, "files").await?;

@@ -25,7 +25,7 @@ pub(super) fn durable(stores: &Stores, has_pod_volumes: bool) -> NewCondition {
         ("StoreFull", format!("{}: {advice}", stores.pod_name(ordinal)))
     });
     let problem = problem.or(full);
-    let syncing = stores.pods.iter().find(|(_, pod)| pod.is_running() && !pod.is_synced && !pod.is_full);
+    let syncing = stores.pods.keys().find(|ordinal| is_syncing(stores, **ordinal));
     let taking = stores.healthy().filter(|ordinal| !is_full(stores, *ordinal));
     let (staying, surplus): (Vec<i32>, Vec<i32>) = taking.partition(|ordinal| *ordinal < wanted);
     let count = match surplus.len() {
@@ -33,7 +33,7 @@ pub(super) fn durable(stores: &Stores, has_pod_volumes: bool) -> NewCondition {
         surplus => format!("{} of {wanted} stores run, and {surplus} that will be removed", staying.len()),
     };
     match (staying.len() + surplus.len(), problem, syncing) {
-        (0, _, Some((ordinal, _))) => {
+        (0, _, Some(ordinal)) => {
             let store = stores.pod_name(*ordinal);
             let message =
                 format!("{store} does not have the documents yet: do not stop a pod whose documents you need");
@@ -48,6 +48,13 @@ pub(super) fn durable(stores: &Stores, has_pod_volumes: bool) -> NewCondition {
         (_, Some((_, problem)), _) => NewCondition::met(DURABLE, "Degraded", format!("{count}; {problem}")),
         (_, None, _) => NewCondition::met(DURABLE, "Stored", count + &larger_claims(stores)),
     }
+}
+
+/// Whether a store runs, and nothing is known that keeps it from finishing its initial sync.
+fn is_syncing(stores: &Stores, ordinal: i32) -> bool {
+    let lacks_documents =
+        stores.pods.get(&ordinal).is_some_and(|pod| pod.is_running() && !pod.is_synced && !pod.is_full);
+    lacks_documents && stores.awaited_store(ordinal).is_none()
 }
 
 /// Whether a store runs but takes no new documents, and so does not make the mesh durable.
@@ -104,6 +111,45 @@ mod tests {
         assert_eq!(describe(&stores), "True Stored: 1 of 2 stores run");
         stores.pod(1).is_synced = false;
         assert!(describe(&stores).starts_with("False InitialSync: store-0"));
+    }
+
+    /// Store `new` runs on a claim that is `seconds` younger than that of the other store, which has no pod.
+    fn with_a_new_volume(spec: &str, new: i32, seconds: i64) -> Stores {
+        let mut stores = stores(spec, 2);
+        stores.pods.remove(&(1 - new));
+        stores.pod(new).is_synced = false;
+        stores.claim(new).created = k8s_openapi::jiff::Timestamp::from_second(seconds).unwrap();
+        stores
+    }
+
+    #[test]
+    fn new_volume_waits_for_an_older_one_and_says_how_to_go_on() {
+        let found = describe(&with_a_new_volume("{}", 0, 60));
+        assert!(found.starts_with("False OlderVolume: store-0") && found.contains("Get store-1 running"), "{found}");
+        let found = describe(&with_a_new_volume("{replicas: 1}", 0, 60));
+        assert!(found.contains("replicas to 2") && found.ends_with("delete the claim data-1"), "{found}");
+    }
+
+    #[test]
+    fn claims_that_were_created_together_do_not_wait_for_each_other() {
+        for (new, seconds, awaited) in [(0, -1, None), (0, 0, None), (0, 1, Some(1)), (1, 5, None), (1, 6, Some(0))] {
+            assert_eq!(with_a_new_volume("{}", new, seconds).awaited_store(new), awaited, "{new} {seconds}");
+        }
+    }
+
+    #[test]
+    fn wait_for_an_older_volume_ends_with_the_documents_or_with_its_claim() {
+        let changes: [fn(&mut Stores); 4] = [
+            |stores| stores.pod(0).is_synced = true,
+            |stores| drop(stores.pods.insert(1, StorePod { is_synced: true, ..StorePod::default() })),
+            |stores| stores.claim(1).is_deleted = true,
+            |stores| stores.claim(1).may_have_data = false,
+        ];
+        for (number, change) in changes.into_iter().enumerate() {
+            let mut stores = with_a_new_volume("{}", 0, 60);
+            change(&mut stores);
+            assert_eq!(stores.awaited_store(0), None, "{number}");
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, PersistentVolumeClaimStatus, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use peat_crds::mesh::PersistenceSpec;
 use peat_crds::mesh::status::UpgradeStatus;
 
@@ -12,6 +13,9 @@ use crate::quantity::Amount;
 
 /// Bytes that a message quotes of each end of an error.
 const MAX_QUOTED: usize = 150;
+
+/// A StatefulSet creates the claims of a new mesh within this time, in the order of their ordinals.
+const CREATED_TOGETHER: SignedDuration = SignedDuration::from_secs(5);
 
 /// The reason and the message of a condition.
 pub type Problem = (&'static str, String);
@@ -66,6 +70,8 @@ pub struct StoreClaim {
     pub name: String,
     /// Its resource version.
     pub version: Option<String>,
+    /// When it was created.
+    pub created: Timestamp,
     /// Name of its StorageClass.
     pub class: Option<String>,
     /// The size that it requests.
@@ -182,11 +188,45 @@ impl Stores {
     pub fn problem(&self, ordinal: i32) -> Option<Problem> {
         let (reason, text) = match self.pods.get(&ordinal) {
             Some(pod) if self.is_claim_deleted(ordinal) => ("ClaimDeleted", self.claim_deleted(ordinal, pod)),
+            Some(pod) if pod.is_running() => ("OlderVolume", self.older_volume(self.awaited_store(ordinal)?)),
             Some(pod) => pod.problem.clone()?,
             None if ordinal < self.wanted() => ("PodRefused", self.written.pod_refusal.clone()?),
             None => return None,
         };
         Some((reason, format!("{}: {text}", self.pod_name(ordinal))))
+    }
+
+    /// The store whose volume may have documents that the store with this ordinal has never had.
+    ///
+    /// A store with a new volume cannot tell an empty mesh from one whose other stores are down. But a claim that is
+    /// older than its own shows that the mesh was there before. Unless a running store has the documents, the new one
+    /// must then wait for that volume. A user gives the volume up by deleting its claim.
+    pub fn awaited_store(&self, ordinal: i32) -> Option<i32> {
+        if self.pods.values().any(|pod| pod.is_synced) {
+            return None;
+        }
+        let own = self.claims.get(&ordinal)?;
+        for (other, claim) in &self.claims {
+            let margin = if *other < ordinal { CREATED_TOGETHER } else { SignedDuration::ZERO };
+            let is_older = own.created.duration_since(claim.created) > margin;
+            if is_older && claim.may_have_data && !claim.is_deleted {
+                return Some(*other);
+            }
+        }
+        None
+    }
+
+    fn older_volume(&self, awaited: i32) -> String {
+        let pod = self.pod_name(awaited);
+        let remedy = match awaited < self.wanted() {
+            true => format!("Get {pod} running"),
+            false => format!("Raise spec.persistence.replicas to {}", awaited + 1),
+        };
+        format!(
+            "it waits for the documents on the older volume of {pod}. {remedy}. To give those documents up, delete \
+             the claim {}",
+            self.claims[&awaited].name
+        )
     }
 
     /// Whether another store is healthy and stays.
@@ -241,6 +281,7 @@ impl From<&PersistentVolumeClaim> for StoreClaim {
         Self {
             name: claim.metadata.name.clone().unwrap_or_default(),
             version: claim.metadata.resource_version.clone(),
+            created: claim.metadata.creation_timestamp.as_ref().map(|time| time.0).unwrap_or_default(),
             request: storage(spec.resources.as_ref().and_then(|all| all.requests.as_ref())).unwrap_or_default(),
             capacity: storage(claim.status.as_ref().and_then(|status| status.capacity.as_ref())),
             resize_fault: claim.status.as_ref().and_then(ResizeFault::of),
