@@ -149,12 +149,13 @@ fn runtimes(
             Arc::new(System::new(system::Config { dir, health_check_period: config.trial_time, mesh, contact })),
         );
     }
+    let files_dir = folder.join("files");
     if config.docker_enabled {
         let docker = Docker::new(docker::Config {
             host: config.docker_host.clone(),
             node_id: node_id(),
             credentials: config.docker_config.join("config.json"),
-            files: Files { dir: folder.join("files"), secrets: config.secrets_dir },
+            files: Files { dir: files_dir.clone(), secrets: config.secrets_dir },
             health_check_period: config.trial_time,
             collector: Arc::clone(&collector),
             mesh: Arc::clone(&mesh),
@@ -179,6 +180,7 @@ fn runtimes(
                 docker_host: config.docker_host,
                 node_id: node_id(),
                 dir: folder.join("compose"),
+                files_dir,
             })),
         );
     }

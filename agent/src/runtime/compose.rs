@@ -14,6 +14,7 @@ mod takeover;
 
 use super::client::Client;
 use super::collector::Collector;
+use super::docker::retained::RetainedVolumes;
 use super::docker::usage::Meter;
 use super::mesh::MeshSource;
 use super::{LogOptions, LogStream, OnProgress, Runtime, Usage};
@@ -51,6 +52,8 @@ pub struct Config {
     pub node_id: String,
     /// Has a folder for each project.
     pub dir: PathBuf,
+    /// The [directory](super::docker::Files::dir) of container workloads, whose volumes a project can mount too.
+    pub files_dir: PathBuf,
     /// The stable time of a spec that sets none.
     pub health_check_period: Duration,
     /// Removes images that are no longer needed.
@@ -65,6 +68,7 @@ pub struct Compose {
     config: Config,
     client: Client,
     program: Program,
+    retained: RetainedVolumes,
     meter: Arc<Meter>,
 }
 
@@ -81,7 +85,8 @@ impl Compose {
             ("BUILDX_CONFIG", config.dir.join(".buildx").into()),
         ];
         let program = Program::new(config.binary.clone(), settings);
-        Self { config, client, program, meter: Arc::default() }
+        let retained = RetainedVolumes::new(&config.files_dir);
+        Self { config, client, program, retained, meter: Arc::default() }
     }
 
     fn project(&self, id: &WorkloadId) -> Project<'_> {
@@ -89,6 +94,7 @@ impl Compose {
         Project {
             client: &self.client,
             program: &self.program,
+            retained: &self.retained,
             node: &self.config.node_id,
             health_check_period: self.config.health_check_period,
             folder,

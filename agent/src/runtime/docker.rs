@@ -10,6 +10,7 @@ mod instance;
 mod labels;
 mod lifecycle;
 mod networks;
+pub(super) mod retained;
 mod settings;
 mod takeover;
 pub(crate) mod usage;
@@ -34,6 +35,7 @@ use peat_agent_core::instance::{Instance, InstanceState};
 use peat_agent_core::record::{Data, Record, Refresh};
 use peat_agent_core::secrets::with_output;
 use peat_agent_core::spec::{MeshImage, Spec, Volume};
+use retained::RetainedVolumes;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -103,6 +105,7 @@ pub struct Docker {
     nfs: Option<Nfs>,
     files: Files,
     anonymous: AnonymousVolumes,
+    retained: RetainedVolumes,
     networks: Networks,
     health_check_period: Duration,
     collector: Arc<Collector>,
@@ -127,6 +130,7 @@ impl Docker {
             images: Images::new(config.credentials),
             nfs: config.nfs,
             anonymous: AnonymousVolumes(config.files.dir.join(".volumes")),
+            retained: RetainedVolumes::new(&config.files.dir),
             files: config.files,
             networks: Networks::default(),
             health_check_period: config.health_check_period,
@@ -238,13 +242,14 @@ impl Runtime for Docker {
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
-        let Self { client, node, nfs, files, anonymous, networks, health_check_period, .. } = self;
+        let Self { client, node, nfs, files, anonymous, retained, networks, health_check_period, .. } = self;
         let update = ContainerUpdate {
             client,
             node,
             nfs: nfs.as_ref(),
             files,
             anonymous,
+            retained,
             networks,
             health_check_period: *health_check_period,
             record,
@@ -282,7 +287,7 @@ impl Runtime for Docker {
 
     async fn remove(&self, id: &WorkloadId, data: Data) -> Result<(), Failure> {
         match data {
-            Data::ByPolicy => lifecycle::remove(&self.client, &self.node, id).await?,
+            Data::ByPolicy => lifecycle::remove(&self.client, &self.retained, &self.node, id).await?,
             Data::Keep => {
                 for container in Containers::find(&self.client, &self.node, id).await?.all() {
                     self.anonymous.add(id, &self.client.inspect(&container.id).await?.unwrap_or_default()).await?;
@@ -300,12 +305,15 @@ impl Runtime for Docker {
         self.collector.deleted(&record.id).await;
         self.mesh.deleted(&record.id).await;
         self.prune(&record.id).await?;
+        let volumes = &spec(record)?.volumes;
+        // An earlier release may have deployed this workload, and has not recorded its volumes.
+        volumes::record_uses(&self.client, &self.retained, &record.id, volumes).await?;
         if record.data() == Data::Keep {
             return Ok(());
         }
         self.anonymous.remove(&self.client, &record.id).await?;
-        let volumes = &spec(record)?.volumes;
-        volumes::remove(&self.client, &self.node, &record.id, |name| is_deleted_with_workload(volumes, name)).await
+        let may_remove = |name: &String| is_deleted_with_workload(volumes, name);
+        volumes::remove(&self.client, &self.retained, &self.node, &record.id, may_remove).await
     }
 
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure> {

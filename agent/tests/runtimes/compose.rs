@@ -59,6 +59,7 @@ impl Agent {
             mesh: crate::no_mesh().into(),
             docker_config: dir.path().join("docker"),
             dir: dir.path().join("compose"),
+            files_dir: dir.path().join("files"),
         };
         Some(Self { compose: Compose::new(config), docker: docker.client(), dir })
     }

@@ -20,6 +20,7 @@ mod secrets;
 mod takeover;
 mod unattended;
 mod vm;
+mod volumes;
 mod with_images;
 
 use peat_agent::runtime::mesh::MeshSource;

@@ -394,6 +394,24 @@ async fn uefi_firmware_starts_and_its_variables_outlive_a_delete() {
 }
 
 #[tokio::test]
+async fn volumes_stay_once_they_were_retained_or_attached_as_a_disk() {
+    let Some(libvirt) = Libvirt::start().await else { return };
+    let vm = libvirt.vm();
+    let path = |name: &str| libvirt.folder().join(format!("vm/web/{name}.qcow2"));
+    for is_deleted in [false, true] {
+        let volumes = vec![volume("retained", is_deleted), volume("shared", true), volume("scratch", true)];
+        vm.deploy(&record(Desired::Stopped, spec::Vm { volumes, ..idle(64) })).await.unwrap();
+    }
+    let disks = vec![disk(&path("shared"), "vda", DiskFormat::Qcow2, 0)];
+    let other = record(Desired::Stopped, spec::Vm { name: "other".to_owned(), disks, ..idle(64) });
+    let other = Record::new(WorkloadId::parse("other").unwrap(), other.intent, Time(0));
+    vm.deploy(&other).await.unwrap();
+    vm.remove(&other.id, Data::ByPolicy).await.unwrap();
+    vm.remove(&id(), Data::ByPolicy).await.unwrap();
+    assert_eq!(["retained", "shared", "scratch"].map(|name| path(name).exists()), [true, true, false]);
+}
+
+#[tokio::test]
 async fn only_files_that_the_agent_made_are_removed() {
     let Some(libvirt) = Libvirt::start().await else { return };
     let vm = libvirt.vm();

@@ -13,6 +13,7 @@ use super::state::{self, Known};
 use crate::clock::now;
 use crate::runtime::anonymous_volumes;
 use crate::runtime::client::{Client, Filters, filters};
+use crate::runtime::docker::retained::{RetainedVolumes, VolumeUse};
 use bollard::models::{RestartPolicy, RestartPolicyNameEnum};
 use futures::future::try_join_all;
 use peat_agent_core::failure::{Cause, Failure};
@@ -32,6 +33,7 @@ const MAX_STABLE_SECS_FROM_LIST: u64 = 30 * 60;
 pub(super) struct Project<'a> {
     pub(super) client: &'a Client,
     pub(super) program: &'a Program,
+    pub(super) retained: &'a RetainedVolumes,
     /// The id of this agent.
     pub(super) node: &'a str,
     /// The stable time of a spec that sets none.
@@ -203,10 +205,14 @@ impl Project<'_> {
 
     /// Runs a form of `up`. Docker never starts a container whose network is gone, so such containers are replaced.
     async fn up(&self, task: &Task, file: &ComposeFile<'_>, model: &Model, services: &[&str]) -> Result<(), Failure> {
-        match self.run(task, file, services).await {
-            Err(failure) if failure.cause == Cause::Drift => self.run(&RECREATE, file, services).await?,
-            result => result?,
+        let result = match self.run(task, file, services).await {
+            Err(failure) if failure.cause == Cause::Drift => self.run(&RECREATE, file, services).await,
+            result => result,
         };
+        // A failed `up` may have started some services too.
+        let retained = self.retain_mounted_volumes().await;
+        result?;
+        retained?;
         let containers = self.containers().await?;
         let mut detached = Vec::new();
         for container in containers.iter().filter(|container| !container.is_one_off) {
@@ -218,6 +224,18 @@ impl Project<'_> {
             self.run(&RECREATE, file, &detached).await?;
         }
         Ok(())
+    }
+
+    /// Keeps a container workload from removing a volume that this project mounts. A project retains all its volumes.
+    async fn retain_mounted_volumes(&self) -> Result<(), Failure> {
+        let mut uses = Vec::new();
+        for container in self.containers().await? {
+            let inspected = self.client.inspect(&container.id).await?.unwrap_or_default();
+            for name in inspected.mounts.into_iter().flatten().filter_map(|mount| mount.name) {
+                uses.push(VolumeUse { name, deleted_with: None });
+            }
+        }
+        self.retained.record(self.client, &uses).await
     }
 
     /// Writes the files of a record and the agent's override. Also returns the files that were kept, which are never
@@ -293,6 +311,8 @@ impl Project<'_> {
         if saved.as_ref().is_some_and(|saved| saved.node != self.node) {
             return Ok(());
         }
+        // The agent may have exited during `up`, before it recorded the volumes.
+        self.retain_mounted_volumes().await?;
         let containers = self.containers().await?;
         match data {
             Data::Keep => self.keep_volumes(self.anonymous_volumes(&containers).await?).await?,

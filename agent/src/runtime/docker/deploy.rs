@@ -17,6 +17,7 @@ use super::containers::{Container, Containers, next_name, previous_name};
 use super::files::Files;
 use super::lifecycle::{rename, start, stop};
 use super::networks::Networks;
+use super::retained::RetainedVolumes;
 use super::{Nfs, instance, labels, settings, takeover, volumes};
 use crate::runtime::client::{Client, Volumes};
 use crate::runtime::health_check_period::{self, Missed, Subject};
@@ -42,6 +43,7 @@ pub(super) struct ContainerUpdate<'a> {
     pub(super) nfs: Option<&'a Nfs>,
     pub(super) files: &'a Files,
     pub(super) anonymous: &'a AnonymousVolumes,
+    pub(super) retained: &'a RetainedVolumes,
     pub(super) networks: &'a Networks,
     pub(super) health_check_period: Duration,
     pub(super) record: &'a Record,
@@ -159,7 +161,7 @@ impl ContainerUpdate<'_> {
             ));
         }
         let folders = foreign.map(|old| takeover::check(self.spec, old)).transpose()?.unwrap_or_default();
-        volumes::create(self.client, self.node, self.nfs, self.record, self.spec, &folders).await?;
+        volumes::create(self.client, self.retained, self.node, self.nfs, self.record, self.spec, &folders).await?;
         // The new container inherits the anonymous volumes of the old one, even if the old one has already been
         // removed.
         let kept = match &old {

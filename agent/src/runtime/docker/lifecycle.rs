@@ -1,6 +1,7 @@
 //! Starts, stops, renames and removes containers.
 
 use super::containers::{Containers, previous_name};
+use super::retained::RetainedVolumes;
 use super::takeover::is_foreign;
 use super::{instance, labels, settings, volumes};
 use crate::runtime::anonymous_volumes;
@@ -68,14 +69,17 @@ pub(super) async fn rename(client: &Client, id: &str, name: &str) -> Result<(), 
 }
 
 /// Removes everything of a workload but the volumes that outlive it.
-pub(super) async fn remove(client: &Client, node: &str, id: &WorkloadId) -> Result<(), Failure> {
-    let mut retained = Vec::new();
+pub(super) async fn remove(
+    client: &Client,
+    retained: &RetainedVolumes,
+    node: &str,
+    id: &WorkloadId,
+) -> Result<(), Failure> {
     let mut unnamed = Vec::new();
     for container in Containers::find(client, node, id).await?.all() {
         if let Some(inspected) = client.inspect(&container.id).await? {
             let volumes = spec(&inspected).unwrap_or_default().volumes;
-            retained
-                .extend(volumes.into_iter().filter(|volume| !volume.delete_with_workload).map(|volume| volume.name));
+            volumes::record_uses(client, retained, id, &volumes).await?;
             unnamed.extend(anonymous_volumes(&inspected).into_values());
         }
         stop(client, &container.id).await?;
@@ -84,7 +88,7 @@ pub(super) async fn remove(client: &Client, node: &str, id: &WorkloadId) -> Resu
     for volume in unnamed {
         client.remove_volume(&volume).await?;
     }
-    volumes::remove(client, node, id, |name| !retained.contains(name)).await
+    volumes::remove(client, retained, node, id, |_| true).await
 }
 
 /// Lets a container run again whose takeover was interrupted by a delete.

@@ -1,5 +1,6 @@
 //! Volumes that the agent creates for its containers.
 
+use super::retained::{RetainedVolumes, VolumeUse};
 use super::takeover::refusal;
 use super::{Nfs, labels};
 use crate::runtime::client::{Client, Request};
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, HashMap};
 /// Creates the volumes of a spec that do not exist. `folders`: those that are a folder of the host, by name.
 pub(super) async fn create(
     client: &Client,
+    retained: &RetainedVolumes,
     node: &str,
     nfs: Option<&Nfs>,
     record: &Record,
@@ -31,6 +33,7 @@ pub(super) async fn create(
             labels: Some(labels::of_volume(record, node, volume.delete_with_workload)),
             ..Default::default()
         };
+        retained.forget_if_removed(client, &volume.name).await?;
         let mut answer = client.create_volume(request(options.clone())).await;
         // Docker limits the size on few file systems only, and refuses it on the others.
         if answer.as_ref().is_err_and(|error| error.status() == Some(400)) && options.remove("size").is_some() {
@@ -42,7 +45,22 @@ pub(super) async fn create(
             return Err(refusal(&format!("its data is in {folder}, and there is another volume {}", volume.name)));
         }
     }
-    Ok(())
+    record_uses(client, retained, &record.id, &spec.volumes).await
+}
+
+/// Records that a workload uses these volumes.
+pub(super) async fn record_uses(
+    client: &Client,
+    retained: &RetainedVolumes,
+    workload: &WorkloadId,
+    volumes: &[Volume],
+) -> Result<(), Failure> {
+    let mut uses = Vec::new();
+    for volume in volumes {
+        let deleted_with = volume.delete_with_workload.then_some(workload);
+        uses.push(VolumeUse { name: volume.name.clone(), deleted_with });
+    }
+    retained.record(client, &uses).await
 }
 
 /// Options of Docker's driver `local`, which also mounts NFS.
@@ -63,17 +81,23 @@ fn driver_options(volume: &Volume, nfs: Option<&Nfs>) -> Result<HashMap<String, 
     Ok(options.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
-/// Removes the volumes that are deleted with their workload, unless another container uses them. `may_remove` is false
-/// for volumes that a later spec wants to retain.
+/// Removes the volumes that are deleted with their workload, unless they are retained, or another container uses them.
+/// `may_remove` is false for volumes whose deletion the last spec does not ask for.
 pub(super) async fn remove(
     client: &Client,
+    retained: &RetainedVolumes,
     node: &str,
     id: &WorkloadId,
     may_remove: impl Fn(&String) -> bool,
 ) -> Result<(), Failure> {
     for volume in client.volumes(labels::own(node, Some(id))).await? {
         let is_marked = volume.labels.get(labels::DELETE_WITH_WORKLOAD).is_some_and(|value| value == "true");
-        if is_marked && may_remove(&volume.name) {
+        if !is_marked || !may_remove(&volume.name) {
+            continue;
+        }
+        if retained.contains(&volume.name).await? {
+            tracing::info!(workload = %id, volume = volume.name, "kept a volume that was shared or retained");
+        } else {
             client.remove_volume(&volume.name).await?;
         }
     }

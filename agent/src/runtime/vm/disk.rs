@@ -126,10 +126,26 @@ pub(super) async fn create_missing(vm: &Vm, folder: &Path) -> Result<(), Failure
         let path = volume_path(folder, volume);
         let text = if volume.delete_with_workload { DELETE } else { KEEP };
         create(&path, VOLUME_FORMAT, volume.size_gb, text).await?;
-        // This revision may want to keep what an earlier one did not.
-        let mark = with_ending(&path, MARK);
-        if exists(&mark).await? {
-            write(&mark, text).await?;
+        if !volume.delete_with_workload {
+            retain(&path).await?;
+        }
+    }
+    // A disk may be the volume of another workload.
+    for disk in &vm.disks {
+        retain(Path::new(&disk.path)).await?;
+    }
+    Ok(())
+}
+
+/// Keeps a volume that was created for deletion. No later revision can undo that.
+async fn retain(path: &Path) -> Result<(), Failure> {
+    // The mark is beside the target of a symlink.
+    let target = fs::canonicalize(path).await.unwrap_or_else(|_| path.to_owned());
+    for disk in [path, &target] {
+        let mark = with_ending(disk, MARK);
+        if fs::read_to_string(&mark).await.is_ok_and(|text| text == DELETE) {
+            write(&mark, KEEP).await?;
+            tracing::info!(path = %disk.display(), "the volume will outlive its workload: it is shared or retained");
         }
     }
     Ok(())
