@@ -486,7 +486,10 @@ impl Change {
 async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     let NamedArgs { name, signer } = args.deployment;
     let (headquarters, view) = open(&signer).await?;
-    let mut deployment = rollout::find_live(&view, &name)?.clone();
+    let mut deployment = match change {
+        Change::Delete => rollout::find_deletable(&view, &name)?.clone(),
+        Change::Pause | Change::Resume | Change::Undo { .. } => rollout::find_live(&view, &name)?.clone(),
+    };
     let rollout = view.rollout(&name, &deployment);
     // A deployment is *outdated* if this node lacks its latest change, as after a restore. `rollout.generation` reveals
     // that, because it is the highest generation that any document shows. The controller ignores an outdated

@@ -29,6 +29,14 @@ const NO_CONTROLLER: &str = "no controller has followed the latest change yet. S
 const OUTDATED: &str = "this node was restored, or lacks a later change. Nothing changes until you deploy the \
                         present manifest again, delete the deployment, or return to this revision by `rollout resume`";
 
+/// What to do about a deleted deployment that is outdated. It has no revision, so `rollout resume` cannot help.
+fn outdated_deletion(name: &str) -> String {
+    format!(
+        "this node lacks a change after the deletion, and machines keep the workload. To keep it, run `peat-agent \
+         deploy` with its manifest and --to. To remove it, run `peat-agent deployment delete {name}`"
+    )
+}
+
 /// A deployment that a command follows.
 pub(super) struct Followed {
     pub(super) name: String,
@@ -94,6 +102,7 @@ impl<'a> Status<'a> {
         let explain = |row: &Row| format!("{}: {}", row.agent_id, row.message);
         let message = match phase {
             Phase::Halted => Some(rollout.reason.clone()),
+            Phase::Outdated if deployment.deleted => Some(outdated_deletion(name)),
             Phase::Outdated => Some(OUTDATED.to_owned()),
             Phase::Degraded => rows.iter().find(|row| row.state == MachineState::Failed).map(explain),
             _ => None,
@@ -164,7 +173,19 @@ fn find<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> 
 
 pub(super) fn find_live<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
     let deployment = find(view, name)?;
-    if deployment.deleted { Err(CommandError::Failed(format!("{name} was deleted"))) } else { Ok(deployment) }
+    if !deployment.deleted {
+        return Ok(deployment);
+    }
+    if view.is_outdated(name, deployment) {
+        return Err(CommandError::Failed(format!("{name} is outdated: {}", outdated_deletion(name))));
+    }
+    Err(CommandError::Failed(format!("{name} was deleted")))
+}
+
+/// An outdated deletion can be repeated, because machines may have got the workload again since.
+pub(super) fn find_deletable<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
+    let deployment = find(view, name)?;
+    if view.is_outdated(name, deployment) { Ok(deployment) } else { find_live(view, name) }
 }
 
 /// Prints a row for each deployment that still exists, or only for the named one.
@@ -206,6 +227,13 @@ fn warn_of_missing_deployments(view: &View) {
             "the deployment {} is missing here, or no trusted signer has signed it. Machines that still follow it: \
              {count}. Deploy it again",
             one_line(name)
+        ));
+    }
+    for (workload, count) in view.orphaned_workloads() {
+        warn(format_args!(
+            "the workload {} was deployed after the backup. Machines that have it, and that no deployment here \
+             selects: {count}. Deploy it again",
+            one_line(workload)
         ));
     }
 }

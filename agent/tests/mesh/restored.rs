@@ -1,9 +1,114 @@
 //! Headquarters is restored from a backup, and its machines hold only their own documents.
 
 use super::deployments::{machine, manifest, runs};
+use super::machine::Machine;
 use peat_test_kit::fleet::Node;
 use peat_test_kit::headquarters::Headquarters;
 use serde_json::json;
+use tempfile::NamedTempFile;
+
+/// The policy of a hub whose sites may not write `desired`, so that their assignments do not return after a restore.
+const SITES: &str = "desired write nobody\ndesired read *\n* both *\n";
+/// The policy of a mesh in which they do return.
+const OPEN: &str = "* both *\n";
+
+/// Headquarters with a running controller, and the machine `aurora`.
+struct Fleet {
+    hub: Node,
+    headquarters: Headquarters,
+    aurora: Machine,
+    edge: Node,
+    _policy: NamedTempFile,
+}
+
+impl Fleet {
+    async fn start(policy: &str) -> Self {
+        let file = NamedTempFile::new().unwrap();
+        std::fs::write(&file, policy).unwrap();
+        let hub = Node::with_access_policy(file.path());
+        let edge = hub.neighbour_holding("*:aurora,*:boreas,*:all");
+        let mut headquarters = Headquarters::new(&hub).await;
+        headquarters.start_controller();
+        let aurora = machine("aurora", &edge, &headquarters);
+        headquarters.sees("fleet", "aurora").await;
+        Self { hub, headquarters, aurora, edge, _policy: file }
+    }
+
+    fn back_up(&self) {
+        self.hub.back_up(&self.headquarters.path("backup"));
+    }
+
+    fn restore(&mut self) {
+        self.hub.restore(&self.headquarters.path("backup"));
+    }
+
+    /// Restores a backup in which `web` is deleted, while `aurora` runs `r2` of a later deployment with that name.
+    async fn restore_deletion(&mut self) {
+        self.headquarters.deploy(&manifest("r1"), "--to=aurora --soak=0s --wait").await.unwrap();
+        self.headquarters.run("deployment delete web --wait").await.unwrap();
+        self.back_up();
+        self.headquarters.deploy(&manifest("r2"), "--to=aurora --soak=0s --wait").await.unwrap();
+        self.restore();
+        self.headquarters.sees("deployment get", "outdated - 1 overridden").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_deletion_is_outdated_and_can_be_repeated() {
+    for policy in [SITES, OPEN] {
+        let mut fleet = Fleet::start(policy).await;
+        fleet.restore_deletion().await;
+        let refusal = fleet.headquarters.run("rollout resume web").await.unwrap_err();
+        assert!(refusal.contains("run `peat-agent deployment delete web`"), "{refusal}");
+        assert_eq!(fleet.aurora.container("web"), Some(("r2".to_owned(), true)));
+
+        let said = fleet.headquarters.run("deployment delete web --wait").await.unwrap();
+        assert!(said.contains("this will remove web on aurora"), "{said}");
+        runs(&fleet.aurora, None).await;
+        assert!(fleet.headquarters.run("deployment delete web").await.unwrap_err().contains("web was deleted"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_deletion_gives_way_to_a_deploy_without_a_restart() {
+    let mut fleet = Fleet::start(SITES).await;
+    fleet.restore_deletion().await;
+    fleet.headquarters.sees("deployment get", "the workload web was deployed after the backup").await;
+    let steps = fleet.aurora.steps();
+
+    // The deletion in the backup is no consent to remove the workload from a machine that --to leaves out.
+    let _boreas = machine("boreas", &fleet.edge, &fleet.headquarters);
+    let said = fleet.headquarters.deploy(&manifest("r2"), "--to=boreas --soak=0s --wait").await.unwrap();
+    assert!(said.contains("aurora: --to no longer selects it"), "{said}");
+    fleet.headquarters.deploy(&manifest("r2"), "--to=aurora,boreas --wait").await.unwrap();
+    fleet.headquarters.sees("deployment get", "complete - 2 healthy").await;
+    assert_eq!(fleet.aurora.steps(), steps);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_deletion_is_outdated_if_a_machine_refuses_its_late_removal() {
+    let mut fleet = Fleet::start(SITES).await;
+    fleet.headquarters.deploy(&manifest("r1"), "--to=aurora --soak=0s --wait").await.unwrap();
+    fleet.headquarters.stop_controller();
+    fleet.headquarters.run("deployment delete web").await.unwrap();
+    fleet.back_up();
+    fleet.headquarters.start_controller();
+    fleet.headquarters.deploy(&manifest("r2"), "--to=aurora --soak=0s --wait").await.unwrap();
+
+    fleet.edge.set_sync(false).await;
+    fleet.restore();
+    fleet.headquarters.start_controller();
+    peat_test_kit::wait_for("the removal", async || {
+        let assignment = fleet.hub.get("desired", "aurora:web").await.to_string();
+        if assignment.contains("deleted") { Ok(()) } else { Err(assignment) }
+    })
+    .await;
+    fleet.edge.set_sync(true).await;
+    fleet.headquarters.sees("deployment get", "outdated - 1 overridden").await;
+    assert_eq!(fleet.aurora.container("web"), Some(("r2".to_owned(), true)));
+    fleet.headquarters.run("deployment delete web --wait").await.unwrap();
+    runs(&fleet.aurora, None).await;
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn machines_keep_what_is_newer_until_a_person_decides() {

@@ -27,7 +27,12 @@ impl Node {
         Self::start(&[])
     }
 
-    /// The same, with a clock that is off by `offset` from the start. None if the test is skipped.
+    /// The same, with `--access-policy-file`.
+    pub fn with_access_policy(file: &Path) -> Self {
+        Self::start(&["--access-policy-file", file.to_str().unwrap()])
+    }
+
+    /// Starts a node without peers, with a clock that is off by `offset` from the start. None if the test is skipped.
     pub async fn with_clock(offset: &str) -> Option<Self> {
         let library = peat_cluster::or_skip(peat_cluster::apt::tool("faketime/libfaketimeMT.so.1").await)?;
         let mut node = node::Node::prepare(&["--shared-key", KEY]);

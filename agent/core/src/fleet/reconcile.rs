@@ -185,6 +185,11 @@ impl<'a> Planner<'a> {
                 let message = format!("as far as this node knows, it has revision {}", assignment.revision_id);
                 add(agent, MachineState::Waiting, message);
             }
+            let workload = &self.deployment.workload;
+            if self.assigned(machine).is_some() && self.view.has_workload_from_lost_change(machine, workload) {
+                let message = "it has the workload from a change after the backup".to_owned();
+                add(agent, MachineState::Overridden, message);
+            }
         }
         for (agent, workload, terms) in self.view.unknown_changes() {
             if *workload != self.deployment.workload {

@@ -5,6 +5,7 @@ use super::deployment::{DEPLOYMENT, Deployment, REVISION, ROLLOUT, Rollout};
 use super::machine_record::{MachineRecord, RECORD};
 use super::report::{AGENT_TYPE, ANSWER, DELETED, DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
 use crate::command::{Command, DESIRED};
+use crate::record::CommandState;
 use std::collections::BTreeMap;
 
 /// The collections of a view.
@@ -130,12 +131,13 @@ impl View {
     /// The state of a deployment. That of a deleted one with the same name gives only its generation.
     ///
     /// The generation is the highest that any document shows. If that of `deployment` is lower, it is outdated. A restore
-    /// counts as a change that the node lacks, because the machines that know of a real one may be offline.
+    /// counts as a change that the node lacks, because the machines that know of a real one may be offline. For a
+    /// deleted deployment, it counts only if a machine has got the workload again since the backup.
     pub fn rollout(&self, name: &str, deployment: &Deployment) -> Rollout {
         let stored = self.rollouts.get(name).cloned().unwrap_or_default();
         let unknown = self.unknown_changes().filter(|(_, workload, _)| **workload == deployment.workload);
         let mut generation = unknown.map(|(_, _, terms)| terms.newest_change()).fold(stored.generation, u64::max);
-        if !deployment.deleted {
+        if !deployment.deleted || self.is_redeployed(name, &deployment.workload) {
             generation = generation.max(self.restored_at);
         }
         if stored.created == deployment.created {
@@ -145,8 +147,71 @@ impl View {
         }
     }
 
+    /// Whether this node lacks a later change of a deployment.
+    pub fn is_outdated(&self, name: &str, deployment: &Deployment) -> bool {
+        deployment.generation < self.rollout(name, deployment).generation
+    }
+
+    /// Whether a machine that the backup knows as a member of a deployment has its workload from a later change.
+    fn is_redeployed(&self, name: &str, workload: &str) -> bool {
+        self.machines.values().any(|machine| {
+            let was_member = machine.terms(workload).is_some_and(|terms| terms.name == name);
+            was_member && self.has_workload_from_lost_change(machine, workload)
+        })
+    }
+
+    /// The generation of a machine's *lost assignment*: one that the controller wrote after the backup from which this
+    /// node was restored. A site may not write `desired`, so its copy never returns, and only its result reveals it.
+    pub fn lost_assignment(&self, machine: &Machine, workload: &str) -> Option<u64> {
+        let stored = machine.assignments.get(workload).map_or(0, |(assignment, _)| assignment.generation);
+        // Without a restore, a newer result has only overtaken the assignment of a controller at another node.
+        if stored >= self.restored_at {
+            return None;
+        }
+        let result = machine.results.get(&format!("{DESIRED}/{workload}"))?;
+        let is_lost = result.generation > stored && machine.has_signed(result);
+        is_lost.then_some(result.generation)
+    }
+
+    /// Whether a machine has a workload, and has followed a change that the restore has lost.
+    pub fn has_workload_from_lost_change(&self, machine: &Machine, workload: &str) -> bool {
+        if machine.reported(workload) == Reported::Absent {
+            return false;
+        }
+        self.lost_assignment(machine, workload).is_some() || self.has_refused_restored_removal(machine, workload)
+    }
+
+    /// If the backup has a deletion but not its removals, the controller writes them after the restore. They replace
+    /// the lost assignments, and a machine that has followed a later change refuses them.
+    fn has_refused_restored_removal(&self, machine: &Machine, workload: &str) -> bool {
+        let Some(Assignment { deleted: true, generation, deployment: Some(terms), .. }) = machine.assignment(workload)
+        else {
+            return false;
+        };
+        if terms.newest_change() >= self.restored_at {
+            return false;
+        }
+        machine.result(workload, *generation).is_some_and(|result| result.state == CommandState::Failed)
+    }
+
+    /// The workloads that machines have from a lost change, and for which no deployment here selects them. Each has
+    /// the number of those machines.
+    pub fn orphaned_workloads(&self) -> BTreeMap<&String, usize> {
+        let mut orphaned = BTreeMap::new();
+        for (agent, machine, heartbeat) in self.reporting() {
+            for workload in machine.workloads() {
+                let mut deployments = self.deployments.values().filter(|it| it.workload == *workload);
+                let is_selected = deployments.any(|it| it.selects(agent, &heartbeat.labels));
+                if !is_selected && self.has_workload_from_lost_change(machine, workload) {
+                    *orphaned.entry(workload).or_default() += 1;
+                }
+            }
+        }
+        orphaned
+    }
+
     /// The assignments that follow from a change which this node lacks, each with its machine and its workload. After
-    /// a restore, they return from the machines, which hold no deployments.
+    /// a restore, they return from the machines that may write `desired`. See also [`Self::lost_assignment`].
     pub fn unknown_changes(&self) -> impl Iterator<Item = (&String, &String, &DeploymentTerms)> {
         let signed = self.machines.iter().flat_map(|(agent, machine)| {
             machine.assignments.keys().filter_map(move |workload| Some((agent, workload, machine.terms(workload)?)))

@@ -107,6 +107,9 @@ impl Planner<'_> {
         if let Reported::Current(report) = machine.reported(&self.deployment.workload) {
             highest = highest.max(report.generation);
         }
+        if let Some(lost) = self.view.lost_assignment(machine, &self.deployment.workload) {
+            highest = highest.max(lost);
+        }
         let revision = self.revision(terms.revision);
         let assignment = Assignment {
             generation: self.now.0.max(highest.saturating_add(1)),

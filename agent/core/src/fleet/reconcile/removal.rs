@@ -15,6 +15,7 @@ impl Planner<'_> {
         let mut kept = Vec::new();
         for (agent, machine) in &self.view.machines {
             let Some(Assignment { deleted, deployment: Some(old), .. }) = self.assigned(machine) else { continue };
+            let is_redeployed = *deleted && self.view.has_workload_from_lost_change(machine, &self.deployment.workload);
             match &machine.heartbeat {
                 Some(heartbeat) if !is_forged(machine) => {
                     // The deployment that selects it writes its assignment.
@@ -24,7 +25,10 @@ impl Planner<'_> {
                     // If the old selector still has it, the selector has changed and not its labels. That needs a
                     // person's consent, given after the machine got its revision.
                     let is_allowed = *deleted || self.deployment.deleted || self.deployment.removals > old.removals;
-                    if old.selects(agent, &heartbeat.labels) && !is_allowed {
+                    let is_dropped = old.selects(agent, &heartbeat.labels) && !is_allowed;
+                    // A consent from the backup does not cover a workload that the machine has got since.
+                    let needs_new_consent = is_redeployed && self.deployment.removals < self.view.restored_at;
+                    if is_dropped || needs_new_consent {
                         let message = "--to no longer selects it: add it again, or deploy with --allow-removal";
                         kept.push(self.row_without_wave(agent, heartbeat, MachineState::Excluded, message));
                         continue;
@@ -35,7 +39,7 @@ impl Planner<'_> {
                 _ => {}
             }
             // The machine decides by the selector in its assignment, so a removal must have the present one.
-            if !deleted || old.has_siblings || old.selector != self.deployment.selector_for(agent) {
+            if !deleted || is_redeployed || old.has_siblings || old.selector != self.deployment.selector_for(agent) {
                 self.add_assignment(agent, machine, self.removal_terms(agent), plan);
             }
         }
