@@ -10,7 +10,7 @@ use peat_agent_core::fleet::assignment::Assignment;
 use peat_agent_core::fleet::deployment::{Deployment, Revision, Wave};
 use peat_agent_core::fleet::machine_state::MachineState;
 use peat_agent_core::fleet::phase::Phase;
-use peat_agent_core::fleet::reconcile::{Plan, Progress, Row};
+use peat_agent_core::fleet::reconcile::{Obstacle, Plan, Progress, Row};
 use peat_agent_core::fleet::view::View;
 use serde::Serialize;
 use serde_json::json;
@@ -103,7 +103,8 @@ impl<'a> Status<'a> {
         let message = match phase {
             Phase::Halted => Some(rollout.reason.clone()),
             Phase::Outdated if deployment.deleted => Some(outdated_deletion(name)),
-            Phase::Outdated => Some(OUTDATED.to_owned()),
+            Phase::Outdated if *is_outdated => Some(OUTDATED.to_owned()),
+            Phase::Outdated => rows.iter().find(|row| row.obstacle == Some(Obstacle::Diverged)).map(explain),
             Phase::Degraded => rows.iter().find(|row| row.state == MachineState::Failed).map(explain),
             _ => None,
         };

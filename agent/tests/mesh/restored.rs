@@ -192,3 +192,28 @@ async fn deleted_deployment_does_not_return_while_no_machine_knows_of_the_delete
     headquarters.run("rollout resume web --wait").await.unwrap();
     runs(&aurora, Some("r1")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn site_with_values_from_after_the_backup_keeps_them_and_its_deployment_is_outdated() {
+    let mut fleet = Fleet::start(SITES).await;
+    let mut web = manifest("r1");
+    web["container"]["env"] = json!({ "TOKEN": "${machine.token}" });
+    fleet.headquarters.run("machine set aurora token=first").await.unwrap();
+    fleet.headquarters.deploy(&web, "--to=aurora --soak=0s --wait").await.unwrap();
+    fleet.back_up();
+    for (decision, token) in [("machine set aurora token=second", "second"), ("rollout resume web", "first")] {
+        fleet.headquarters.run("machine set aurora token=lost").await.unwrap();
+        fleet.headquarters.run("rollout status web").await.unwrap();
+        let result = fleet.edge.get("command_results", "aurora:desired/web").await;
+        fleet.restore();
+        let generation = json!({ "generation": result["generation"] });
+        fleet.hub.wait_for("command_results", "aurora:desired/web", generation).await;
+
+        let refusal = fleet.headquarters.deploy(&web, "--wait --timeout=20s").await.unwrap_err();
+        assert!(refusal.contains("outdated: 1 overridden; aurora: it has followed a change after"), "{refusal}");
+        assert_eq!(fleet.aurora.env("web")["TOKEN"], "lost");
+        fleet.headquarters.run(decision).await.unwrap();
+        assert!(fleet.headquarters.run("rollout status web").await.unwrap().ends_with("complete: 1 healthy\n"));
+        assert_eq!(fleet.aurora.env("web")["TOKEN"], token);
+    }
+}

@@ -2,7 +2,7 @@
 
 use super::deployment::Deployment;
 use super::machine_state::MachineState;
-use super::reconcile::{Progress, Row};
+use super::reconcile::{Obstacle, Progress, Row};
 use serde::Serialize;
 
 /// How far a rollout is.
@@ -17,7 +17,8 @@ pub enum Phase {
     Paused,
     /// Failures have stopped the waves.
     Halted,
-    /// This node was restored, or machines have followed a later change than it has. Nothing changes until a person decides.
+    /// This node was restored, or machines have followed a later change than it has. Those machines do not change until
+    /// a person decides.
     Outdated,
     /// Every machine that can answer is healthy.
     Complete,
@@ -35,6 +36,7 @@ impl Phase {
         let Progress { rollout, lacks_members, is_outdated, rows } = progress;
         let failures = rows.iter().filter(|row| row.state == MachineState::Failed).count();
         let has_success = rows.iter().any(|row| row.counts && row.state == MachineState::Healthy);
+        let has_diverged = rows.iter().any(|row| row.obstacle == Some(Obstacle::Diverged));
         match rollout.state {
             _ if *is_outdated => Self::Outdated,
             _ if deployment.deleted && (!rows.is_empty() || is_behind) => Self::Removing,
@@ -42,9 +44,11 @@ impl Phase {
             state if state.is_halted => Self::Halted,
             state if !state.is_complete && deployment.is_paused => Self::Paused,
             state if !state.is_complete && !lacks_members => Self::Rolling,
+            state if !state.is_complete && has_diverged => Self::Outdated,
             state if !state.is_complete => Self::Waiting,
             _ if failures > deployment.max_failures => Self::Degraded,
             _ if is_behind || rows.iter().any(is_unfinished) => Self::Rolling,
+            _ if has_diverged => Self::Outdated,
             _ if has_success => Self::Complete,
             _ => Self::Waiting,
         }
@@ -65,7 +69,7 @@ mod tests {
         let phase = |machines: &[(MachineState, bool)], is_behind| {
             let row = |&(state, counts): &(MachineState, bool)| {
                 let (agent_id, message) = Default::default();
-                Row { agent_id, wave: None, state, is_away: !counts, counts, message }
+                Row { agent_id, wave: None, state, is_away: !counts, counts, message, obstacle: None }
             };
             let mut progress = Progress { rows: machines.iter().map(row).collect(), ..Progress::default() };
             progress.rollout.state.is_complete = true;

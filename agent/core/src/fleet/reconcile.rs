@@ -77,6 +77,17 @@ pub struct Row {
     pub counts: bool,
     /// Why the machine is in that state.
     pub message: String,
+    /// Why the rollout is not complete although it does not wait for this machine. None if the machine is offline.
+    #[serde(skip)]
+    pub obstacle: Option<Obstacle>,
+}
+
+/// Why an online machine does not run what its deployment declares, although nobody has chosen that. The waves go on
+/// without such a machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// It follows an assignment that a restore has lost.
+    Diverged,
 }
 
 impl Row {
@@ -177,7 +188,8 @@ impl<'a> Planner<'a> {
     fn rows_when_outdated(&self) -> Vec<Row> {
         let mut rows = BTreeMap::new();
         let mut add = |agent: &String, state, message| {
-            let row = Row { agent_id: agent.clone(), wave: None, state, is_away: false, counts: false, message };
+            let agent_id = agent.clone();
+            let row = Row { agent_id, wave: None, state, is_away: false, counts: false, message, obstacle: None };
             rows.insert(agent.clone(), row);
         };
         for (agent, machine) in &self.view.machines {
@@ -241,7 +253,12 @@ impl<'a> Planner<'a> {
             message = new_key(candidate.agent);
         }
         let agent_id = candidate.agent.clone();
-        Row { agent_id, wave, state, is_away: candidate.is_away, counts: candidate.may_answer(), message }
+        let obstacle = match state {
+            _ if candidate.is_away => None,
+            MachineState::Overridden if candidate.has_diverged => Some(Obstacle::Diverged),
+            _ => None,
+        };
+        Row { agent_id, wave, state, is_away: candidate.is_away, counts: candidate.may_answer(), message, obstacle }
     }
 
     /// The terms of an assignment that takes the workload from a machine.

@@ -75,6 +75,9 @@ impl Planner<'_> {
     /// Whether a machine's assignment comes from a change that is missing from the deployment, because a restore or a
     /// concurrent change has overwritten it.
     fn follows_lost_change(&self, machine: &Machine) -> bool {
+        if self.view.has_workload_from_lost_change(machine, &self.deployment.workload) {
+            return true;
+        }
         let terms = self.assigned(machine).and_then(|assignment| assignment.deployment.as_ref());
         terms.is_some_and(|terms| self.deployment.has_overwritten(terms.newest_change()))
     }
@@ -143,6 +146,10 @@ fn reassign(
     // To retry, the controller writes the assignment again even if the terms are unchanged. The higher generation makes
     // the machine try again.
     if candidate.needs_retry && wave.is_some() {
+        return Some(terms);
+    }
+    // A person has set the machine's values since the restore, so they are newer than those of its lost assignment.
+    if candidate.has_diverged && old.values != terms.values {
         return Some(terms);
     }
     // The old assignment stays in two cases. If the machine has followed a newer order, such as that of a person on

@@ -2,14 +2,19 @@
 
 use super::Planner;
 use crate::command::{is_group, is_target};
-use crate::fleet::assignment::DeploymentTerms;
+use crate::fleet::assignment::{Assignment, DeploymentTerms};
 use crate::fleet::deployment::Revision;
 use crate::fleet::machine_record::NAME;
 use crate::fleet::machine_state::MachineState;
 use crate::fleet::report::Heartbeat;
-use crate::fleet::view::{Identity, Machine};
+use crate::fleet::view::{Identity, Machine, Reported};
 use crate::spec::Kind;
 use peat_waves::History;
+use std::cmp::Ordering;
+
+/// The explanation for a machine that follows a lost assignment.
+const DIVERGED: &str = "it has followed a change after the backup. Repeat that `machine set` or `deploy`, or return \
+                        to the backup's revision and values by `rollout resume`";
 
 /// A machine that the deployment selects.
 pub(super) struct Candidate<'a> {
@@ -28,6 +33,9 @@ pub(super) struct Candidate<'a> {
     pub(super) state: MachineState,
     /// Its own explanation of that state.
     pub(super) message: &'a str,
+    /// Whether it follows a [lost assignment](crate::fleet::view::View::lost_assignment) that differs from the stored
+    /// one. Its state is then `Overridden`.
+    pub(super) has_diverged: bool,
     /// Whether a person has just asked for a retry, and it has failed or has followed another order.
     pub(super) needs_retry: bool,
     /// Why it gets nothing.
@@ -81,7 +89,9 @@ impl<'a> Planner<'a> {
             let terms = any_terms.filter(|terms| terms.name == *self.name && terms.created == self.deployment.created);
             let revision = any_terms.and_then(|terms| self.revision(terms.revision));
             let is_stopped = revision.is_some_and(|revision| revision.is_stopped);
+            let has_diverged = assignment.is_some_and(|assignment| self.has_diverged(machine, assignment, is_stopped));
             let (state, message) = match assignment {
+                Some(_) if has_diverged => (MachineState::Overridden, DIVERGED),
                 Some(assignment) => MachineState::of(machine, &self.deployment.workload, assignment, is_stopped),
                 None => (MachineState::Waiting, ""),
             };
@@ -97,6 +107,7 @@ impl<'a> Planner<'a> {
                 wave: terms.filter(|terms| terms.revision == target.id).map(|terms| terms.wave),
                 state,
                 message,
+                has_diverged,
                 needs_retry: is_retry && matches!(state, MachineState::Failed | MachineState::Overridden),
                 exclusion: self
                     .exclusion(agent, machine, heartbeat, identity)
@@ -104,6 +115,25 @@ impl<'a> Planner<'a> {
             });
         }
         candidates
+    }
+
+    /// Whether a machine follows a lost assignment that may differ from `stored`, which is from the backup.
+    fn has_diverged(&self, machine: &Machine, stored: &Assignment, is_stopped: bool) -> bool {
+        let workload = &self.deployment.workload;
+        let Some(lost) = self.view.lost_assignment(machine, workload) else { return false };
+        let report = match machine.reported(workload) {
+            Reported::Current(report) => report,
+            Reported::Absent => return true,
+            // The rollout waits for the report, which decides.
+            Reported::Outdated => return false,
+        };
+        match report.generation.cmp(&lost) {
+            // The machine has refused the lost assignment or holds it back, so its content is unknown.
+            Ordering::Less => true,
+            Ordering::Equal => MachineState::of(machine, workload, stored, is_stopped).0 == MachineState::Overridden,
+            // A person has given an order since.
+            Ordering::Greater => false,
+        }
     }
 
     /// Why a selected machine gets nothing.

@@ -72,6 +72,7 @@ impl Planner<'_> {
 
     fn row_without_wave(&self, agent: &str, heartbeat: &Heartbeat, state: MachineState, message: &str) -> Row {
         let is_away = heartbeat.is_away(self.now.seconds());
-        Row { agent_id: agent.to_owned(), wave: None, state, is_away, counts: false, message: message.to_owned() }
+        let message = message.to_owned();
+        Row { agent_id: agent.to_owned(), wave: None, state, is_away, counts: false, message, obstacle: None }
     }
 }
