@@ -105,7 +105,7 @@ impl<'a> Status<'a> {
             Phase::Outdated if deployment.deleted => Some(outdated_deletion(name)),
             Phase::Outdated if *is_outdated => Some(OUTDATED.to_owned()),
             Phase::Outdated => rows.iter().find(|row| row.obstacle == Some(Obstacle::Diverged)).map(explain),
-            Phase::Degraded => rows.iter().find(|row| row.state == MachineState::Failed).map(explain),
+            Phase::Degraded => first_failed(rows).or_else(|| first_unserved(rows)).map(explain),
             _ => None,
         };
         let waiting = (phase == Phase::Waiting).then(|| match deployment.waves.get(rollout.state.wave) {
@@ -147,6 +147,14 @@ impl<'a> Status<'a> {
 /// Whether a machine is online and reports a reason for its state. A person may have to help such a machine.
 fn is_held(row: &Row) -> bool {
     !row.is_away && !row.message.is_empty()
+}
+
+fn first_failed(rows: &[Row]) -> Option<&Row> {
+    rows.iter().find(|row| row.state == MachineState::Failed)
+}
+
+fn first_unserved(rows: &[Row]) -> Option<&Row> {
+    rows.iter().find(|row| row.obstacle == Some(Obstacle::Unserved))
 }
 
 fn word(value: impl Serialize) -> String {
@@ -306,6 +314,14 @@ pub(super) async fn wait(
                     }
                     if status.phase == Phase::Outdated {
                         return Err(CommandError::Failed(format!("{} is outdated", status.name)));
+                    }
+                    // The revision has failed nowhere, so neither a correction nor an undo would help.
+                    if status.phase == Phase::Degraded && first_failed(status.machines).is_none() {
+                        let name = status.name;
+                        return Err(CommandError::Failed(format!(
+                            "{name} is degraded: not all online machines can get the revision; `peat-agent deployment \
+                             describe {name}` shows why"
+                        )));
                     }
                     if matches!(status.phase, Phase::Halted | Phase::Degraded) {
                         let name = status.name;

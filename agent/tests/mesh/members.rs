@@ -78,3 +78,27 @@ async fn machine_that_only_claims_a_label_gets_nothing_from_a_deployment_for_rec
     let _impostor = machine("aurora", &edge, &headquarters);
     headquarters.sees("deployment describe web", "excluded its key has changed").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn named_machine_with_a_new_key_degrades_the_rollout_and_does_not_block_the_others() {
+    let (hub, edge) = pair();
+    let mut headquarters = Headquarters::new(&hub).await;
+    headquarters.start_controller();
+    let [aurora, mut boreas] = ["aurora", "boreas"].map(|name| machine(name, &edge, &headquarters));
+    headquarters.sees("fleet", "boreas").await;
+    headquarters.deploy(&manifest("r1"), "--to=aurora,boreas --soak=0s --wait").await.unwrap();
+    boreas.stop().await;
+    let replaced = machine("boreas", &edge, &headquarters);
+    headquarters.sees("fleet boreas", "new_key").await;
+
+    for revision in ["r1", "r2"] {
+        let refusal = headquarters.deploy(&manifest(revision), "--wait").await.unwrap_err();
+        assert!(refusal.contains("degraded: 1 excluded, 1 healthy; boreas: its key has changed"), "{refusal}");
+        assert_eq!(aurora.container("web"), Some((revision.to_owned(), true)));
+    }
+    headquarters.deploy(&manifest("r2"), "--max-failures=1 --wait").await.unwrap();
+    assert_eq!(replaced.container("web"), None);
+
+    headquarters.run("forget boreas").await.unwrap();
+    headquarters.sees("deployment get web", "complete - 2 healthy").await;
+}

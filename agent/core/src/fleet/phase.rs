@@ -22,7 +22,7 @@ pub enum Phase {
     Outdated,
     /// Every machine that can answer is healthy.
     Complete,
-    /// All waves have passed, and too many machines have failed since.
+    /// All waves have passed, and too many machines have failed since or cannot get the revision.
     Degraded,
     /// Machines still have the workload of a deleted deployment.
     Removing,
@@ -36,6 +36,7 @@ impl Phase {
         let Progress { rollout, lacks_members, is_outdated, rows } = progress;
         let failures = rows.iter().filter(|row| row.state == MachineState::Failed).count();
         let has_success = rows.iter().any(|row| row.counts && row.state == MachineState::Healthy);
+        let unserved = rows.iter().filter(|row| row.obstacle == Some(Obstacle::Unserved)).count();
         let has_diverged = rows.iter().any(|row| row.obstacle == Some(Obstacle::Diverged));
         match rollout.state {
             _ if *is_outdated => Self::Outdated,
@@ -49,6 +50,8 @@ impl Phase {
             _ if failures > deployment.max_failures => Self::Degraded,
             _ if is_behind || rows.iter().any(is_unfinished) => Self::Rolling,
             _ if has_diverged => Self::Outdated,
+            // This follows `Rolling`, so that a command still waits for the other machines.
+            _ if failures + unserved > deployment.max_failures => Self::Degraded,
             _ if has_success => Self::Complete,
             _ => Self::Waiting,
         }

@@ -88,6 +88,9 @@ pub struct Row {
 pub enum Obstacle {
     /// It follows an assignment that a restore has lost.
     Diverged,
+    /// It cannot get the revision, for example because its key has changed. It counts towards `--max-failures` once all
+    /// waves have passed.
+    Unserved,
 }
 
 impl Row {
@@ -232,8 +235,8 @@ impl<'a> Planner<'a> {
     fn row(&self, candidate: &Candidate<'_>, wave: Option<usize>, is_written: bool) -> Row {
         let has_new_key = candidate.identity == Identity::Changed;
         let mut message = String::new();
-        let state = if let Some(reason) = &candidate.exclusion {
-            message.clone_from(reason);
+        let state = if let Some(exclusion) = &candidate.exclusion {
+            message.clone_from(exclusion.message());
             MachineState::Excluded
         } else if has_new_key && candidate.state != MachineState::Failed {
             MachineState::Unverified
@@ -256,6 +259,9 @@ impl<'a> Planner<'a> {
         let obstacle = match state {
             _ if candidate.is_away => None,
             MachineState::Overridden if candidate.has_diverged => Some(Obstacle::Diverged),
+            MachineState::Excluded | MachineState::Blocked if candidate.is_unserved(&self.deployment.workload) => {
+                Some(Obstacle::Unserved)
+            }
             _ => None,
         };
         Row { agent_id, wave, state, is_away: candidate.is_away, counts: candidate.may_answer(), message, obstacle }

@@ -39,7 +39,24 @@ pub(super) struct Candidate<'a> {
     /// Whether a person has just asked for a retry, and it has failed or has followed another order.
     pub(super) needs_retry: bool,
     /// Why it gets nothing.
-    pub(super) exclusion: Option<String>,
+    pub(super) exclusion: Option<Exclusion>,
+}
+
+/// Why a selected machine gets nothing, with the explanation for its row.
+pub(super) enum Exclusion {
+    /// A person has chosen it, by a later deployment, `--recorded-only` or `--agent-keys`.
+    Chosen(String),
+    /// Its report is forged, so it is unknown whether the machine answers.
+    Forged(String),
+    /// It needs a person's help.
+    Fault(String),
+}
+
+impl Exclusion {
+    pub(super) const fn message(&self) -> &String {
+        let (Self::Chosen(message) | Self::Forged(message) | Self::Fault(message)) = self;
+        message
+    }
 }
 
 impl Candidate<'_> {
@@ -65,6 +82,24 @@ impl Candidate<'_> {
         // It will not run the desired revision until somebody acts.
         let is_stuck = matches!(self.state_in_this_attempt(), MachineState::Blocked | MachineState::Overridden);
         !(self.wave.is_some() && is_stuck)
+    }
+
+    /// Whether a fault keeps the desired revision from it. `workload` is that of the deployment.
+    pub(super) fn is_unserved(&self, workload: &str) -> bool {
+        // A person has taken it out of service.
+        if self.heartbeat.drained {
+            return false;
+        }
+        match self.exclusion {
+            Some(Exclusion::Chosen(_) | Exclusion::Forged(_)) => false,
+            // It may have got the revision before the fault.
+            Some(Exclusion::Fault(_)) => {
+                let is_running = matches!(self.state, MachineState::Healthy | MachineState::Soaking);
+                self.wave.is_none() || !is_running
+            }
+            // A maintenance window holds back only updates, so this machine lacks memory or disk space.
+            None => self.state == MachineState::Blocked && self.machine.reported(workload) == Reported::Absent,
+        }
     }
 
     /// The reason of a halt that it has caused.
@@ -111,7 +146,7 @@ impl<'a> Planner<'a> {
                 needs_retry: is_retry && matches!(state, MachineState::Failed | MachineState::Overridden),
                 exclusion: self
                     .exclusion(agent, machine, heartbeat, identity)
-                    .or_else(|| missing_requirement(target, agent, machine, heartbeat)),
+                    .or_else(|| missing_requirement(target, agent, machine, heartbeat).map(Exclusion::Fault)),
             });
         }
         candidates
@@ -137,16 +172,22 @@ impl<'a> Planner<'a> {
     }
 
     /// Why a selected machine gets nothing.
-    fn exclusion(&self, agent: &str, machine: &Machine, heartbeat: &Heartbeat, identity: Identity) -> Option<String> {
+    fn exclusion(
+        &self,
+        agent: &str,
+        machine: &Machine,
+        heartbeat: &Heartbeat,
+        identity: Identity,
+    ) -> Option<Exclusion> {
         if let Some(other) = self.later_deployment_of_other_signer(machine).or_else(|| self.owner(agent, heartbeat))
             && other != self.name
         {
-            return Some(format!("it follows the later deployment {other}"));
+            return Some(Exclusion::Chosen(format!("it follows the later deployment {other}")));
         }
         if self.deployment.needs_records && !machine.record.makes_member(agent, self.deployment) {
-            return Some(format!(
-                "only its own report makes it a member: run `peat-agent machine set {agent} --label`"
-            ));
+            let message =
+                format!("only its own report makes it a member: run `peat-agent machine set {agent} --label`");
+            return Some(Exclusion::Chosen(message));
         }
         let is_in_group = self
             .deployment
@@ -154,13 +195,14 @@ impl<'a> Planner<'a> {
             .iter()
             .any(|target| is_group(target) && is_target(target, agent, &heartbeat.labels));
         match identity {
-            Identity::Unsigned => Some("its agent does not sign reports: upgrade it".to_owned()),
-            Identity::Forged => Some("its report has no valid signature".to_owned()),
-            Identity::New | Identity::Changed if self.trust.is_strict => Some("--agent-keys lacks its key".to_owned()),
+            Identity::Unsigned => Some(Exclusion::Fault("its agent does not sign reports: upgrade it".to_owned())),
+            Identity::Forged => Some(Exclusion::Forged("its report has no valid signature".to_owned())),
+            Identity::New if self.trust.is_strict => Some(Exclusion::Chosen("--agent-keys lacks its key".to_owned())),
+            Identity::Changed if self.trust.is_strict => Some(Exclusion::Fault(new_key(agent))),
             // A label gives the spec to any new machine that claims it, so refusing a changed key would protect nothing.
             // But values and records are for one machine.
             Identity::Changed if is_in_group && !self.has_values() && !self.deployment.needs_records => None,
-            Identity::Changed => Some(new_key(agent)),
+            Identity::Changed => Some(Exclusion::Fault(new_key(agent))),
             Identity::New | Identity::Known => None,
         }
     }
