@@ -42,6 +42,9 @@ pub mod part {
     pub const FILES: &str = "files/";
     /// Begins the names of the files with its key, its name and its certificate as a site.
     pub const IDENTITY: &str = "identity/";
+    /// The file of this name in the data directory: whether the node uses document format 2. Releases up to 753cf511
+    /// skip it.
+    pub const DOCUMENT_FORMAT: &str = "document-format";
     /// The [`Summary`](super::Summary) as JSON.
     pub const SUMMARY: &str = "summary";
 }

@@ -186,6 +186,23 @@ async fn encryption_and_backups_keep_whether_a_store_has_format_2() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn node_from_a_complete_backup_keeps_its_format_and_holds_no_peer_back() {
+    for (flags, format) in [(&[][..], 2), (&FORMAT_2[..], 2), (&FORMAT_1[..], 1)] {
+        let mut node = started(flags).await;
+        writes_format(&node, format).await;
+        let backup = back_up(&node, "all.peat", &["--complete", "--data-dir", node.data().to_str().unwrap()]);
+        node.kill();
+        let node = restored(&backup, &[]).await;
+        let peer = started(&[]).await;
+        peer.connect(&node).await.unwrap();
+        put(&node, "small", &order("small", 3)).await;
+        arrives(&peer, "small", &order("small", 3)).await;
+        writes_format(&node, format).await;
+        writes_format(&peer, format).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn mesh_with_753cf511_converges_without_the_setting() {
     let Some(earlier) = or_skip(LAST.node().await) else { return };

@@ -1,7 +1,7 @@
 //! Decides at the start whether the node uses document format 2, and keeps that choice for the next process.
 //!
 //! The file `document-format` has one line: `v1` and a word of [`WORDS`]. It is beside the database, so it outlasts
-//! repairs and encryption, and backups do not have it.
+//! repairs and encryption, and only complete backups have it.
 
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
 use peat_node_core::docs::format::FormatChoice;
@@ -32,7 +32,7 @@ pub fn mark_new_store(data_dir: &Path) {
 
 /// The choice of this process. `flag`: what `--document-format` says. `has_format_2`: whether the store has it.
 pub fn choose(data_dir: &Path, flag: Option<FormatChoice>, has_format_2: bool) -> FormatChoice {
-    // Without a record, the store is from an earlier release or from a backup.
+    // Without a record, the store is from an earlier release or from a backup of the database alone.
     let mut choice = flag.or_else(|| read(data_dir)).unwrap_or(FormatChoice::Off);
     if choice == FormatChoice::Off && has_format_2 {
         if flag.is_some() {

@@ -66,11 +66,13 @@ impl Source {
             summary.files += files;
         }
         for (name, folder) in identity_files(&self.data_dir, &self.key_dir) {
-            match File::open(folder.join(name)) {
-                Ok(file) => archive.append(&format!("{}{name}", part::IDENTITY), file).map_err(failed)?,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(self.unreadable(error)),
+            if let Some(file) = self.open_if_present(&folder.join(name))? {
+                archive.append(&format!("{}{name}", part::IDENTITY), file).map_err(failed)?;
             }
+        }
+        // Without it, the restored node would count as one of an earlier release, and hold its peers back at format 1.
+        if let Some(file) = self.open_if_present(&self.data_dir.join(part::DOCUMENT_FORMAT))? {
+            archive.append(part::DOCUMENT_FORMAT, file).map_err(failed)?;
         }
         archive.append(part::SUMMARY, json_of(summary).as_bytes()).and_then(|()| archive.finish()).map_err(failed)?;
         Ok(summary)
@@ -115,6 +117,14 @@ impl Source {
             Summary { documents, left_out: counts.left_out, partial: counts.is_partial, ..Summary::default() },
             described,
         ))
+    }
+
+    fn open_if_present(&self, path: &Path) -> Result<Option<File>, CommandError> {
+        match File::open(path) {
+            Ok(file) => Ok(Some(file)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(self.unreadable(error)),
+        }
     }
 
     fn unreadable(&self, source: io::Error) -> CommandError {
@@ -197,9 +207,9 @@ fn unpack_after_store(mut archive: Reader<impl Read>, staging: &Path) -> io::Res
         if let Some(name) = name.strip_prefix(part::FILES) {
             restore_content(&files, name, &mut archive)?;
         } else if let Some(name) = name.strip_prefix(part::IDENTITY).filter(|name| known.contains(name)) {
-            let mut bytes = Vec::new();
-            archive.read_to_end(&mut bytes)?;
-            durable::replace(&staging.join(name), Mode::PRIVATE, &bytes)?;
+            unpack_file(&mut archive, &staging.join(name))?;
+        } else if name == part::DOCUMENT_FORMAT {
+            unpack_file(&mut archive, &staging.join(part::DOCUMENT_FORMAT))?;
         }
     }
     if files.exists() {
@@ -208,6 +218,13 @@ fn unpack_after_store(mut archive: Reader<impl Read>, staging: &Path) -> io::Res
         durable::replace(&staging.join(HAS_FILES_FILE), Mode::DEFAULT, &[])?;
     }
     archive.finish()
+}
+
+/// Writes the current part of the archive to a file that only its owner can read.
+fn unpack_file(archive: &mut Reader<impl Read>, path: &Path) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    archive.read_to_end(&mut bytes)?;
+    Ok(durable::replace(path, Mode::PRIVATE, &bytes)?)
 }
 
 /// Moves everything to its place. The store comes last, so a node never finds it without its files.
@@ -219,7 +236,9 @@ fn publish(staging: &Path, data_dir: &Path, key_dir: &Path) -> io::Result<()> {
             durable::replace(&folder.join(name), Mode::PRIVATE, &fs::read(staging.join(name))?)?;
         }
     }
-    for name in [peat_content::FOLDER, HAS_FILES_FILE, backup::PART_FILE, backup::RESTORED_FILE, peat_store::FOLDER] {
+    let beside_store =
+        [peat_content::FOLDER, HAS_FILES_FILE, part::DOCUMENT_FORMAT, backup::PART_FILE, backup::RESTORED_FILE];
+    for name in beside_store.into_iter().chain([peat_store::FOLDER]) {
         if staging.join(name).exists() {
             durable::rename(&staging.join(name), &data_dir.join(name))?;
         }
