@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::config::postgres::Postgres;
 use crate::node::{self, Node, written_at};
 use crate::postgres::import::marker::PastWrites;
-use crate::postgres::slot;
+use crate::postgres::import::own_slot;
 use anyhow::{Context as _, Result, ensure};
 use peat_cli::output::printable;
 use peat_proto::sidecar::peat::node::v1::WatchRequest;
@@ -22,7 +22,7 @@ pub(super) async fn drop_import(
     let name = printable(collection);
     let is_imported = postgres.import.iter().any(|import| import.collection == collection);
     ensure!(!is_imported, "{name} is still imported: remove it from the configuration, and restart the bridge");
-    let slot = slot::name(postgres, config.name()).await?;
+    let slot = own_slot(postgres, config.name()).await?;
     let past_writes = PastWrites::read(node, config.partition(), &slot, collection).await?;
     let past_writes = past_writes.with_context(|| format!("this bridge has no earlier import into {name}"))?;
 

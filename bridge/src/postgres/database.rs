@@ -127,6 +127,11 @@ pub(super) async fn has_holder(client: &Client, name: &str) -> Result<bool> {
     is_held(client, LOCK_CLASS, name).await
 }
 
+/// Whether a bridge has the lock of this name, and does something else than `work`.
+pub(super) async fn has_other_holder(client: &Client, name: &str, work: &str) -> Result<bool> {
+    Ok(has_holder(client, name).await? && !is_held(client, WORK_CLASS, &format!("{name} {work}")).await?)
+}
+
 async fn is_held(client: &Client, class: i32, name: &str) -> Result<bool> {
     let query = "SELECT FROM pg_locks JOIN pg_database AS d ON d.oid = database AND datname = current_database()
         WHERE locktype = 'advisory' AND classid = $1::int::oid AND objid = hashtext($2)::oid LIMIT 1";

@@ -84,8 +84,7 @@ impl Importer {
         for table in [IMPORTS, REJECTS] {
             database::create_table(&mut client, table).await?;
         }
-        let work = BTreeSet::from_iter(self.postgres.import.iter().map(work));
-        database::lock(&client, &slot.name, &serde_json::to_string(&work)?, &self.status).await?;
+        database::lock(&client, &slot.name, &all_work(&self.postgres)?, &self.status).await?;
         self.prepare_slot(&client, &slot).await?;
         Slot::report_risks(&client).await?;
         let route = &self.status.route;
@@ -172,6 +171,27 @@ impl Importer {
         }
         Ok(())
     }
+}
+
+/// The name of a bridge's slot. Fails if a bridge with other imports uses it.
+pub(crate) async fn own_slot(postgres: &Postgres, bridge: &str) -> Result<String> {
+    let client = database::connect(postgres).await?;
+    let slot = Slot::of(&client, bridge).await?.name;
+    ensure!(
+        !runs_with_other_imports(&client, postgres, &slot).await?,
+        "a bridge with another configuration uses the slot {slot}: restart it with this one, or give this one another `name`"
+    );
+    Ok(slot)
+}
+
+/// Whether the bridge that uses `slot` has other imports than `postgres`. This configuration then does not show which
+/// imports have ended.
+pub(super) async fn runs_with_other_imports(client: &Client, postgres: &Postgres, slot: &str) -> Result<bool> {
+    database::has_other_holder(client, slot, &all_work(postgres)?).await
+}
+
+fn all_work(postgres: &Postgres) -> Result<String> {
+    Ok(serde_json::to_string(&BTreeSet::from_iter(postgres.import.iter().map(work)))?)
 }
 
 /// What another bridge must do to stand in for this one. Without a choice, it is the same as in earlier releases.

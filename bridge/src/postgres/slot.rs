@@ -177,11 +177,6 @@ async fn guard_while_connected(postgres: &Postgres, bridge: &str, route: &Route)
     }
 }
 
-/// The name of a bridge's slot, which has that of the database.
-pub(crate) async fn name(postgres: &Postgres, bridge: &str) -> Result<String> {
-    Ok(Slot::of(&database::connect(postgres).await?, bridge).await?.name)
-}
-
 /// `peat-bridge drop-slot`. `name`: that of a slot, if it is not the one of this bridge.
 pub(crate) async fn drop_slot(postgres: &Postgres, bridge: &str, name: Option<String>) -> Result<String> {
     let client = database::connect(postgres).await?;

@@ -1,7 +1,7 @@
 //! The part of `peat-bridge status` about tables, from the bridge's own tables in the database.
 
 use super::database::{self, has_holder};
-use super::import::marker;
+use super::import::{marker, runs_with_other_imports};
 use super::slot::{Slot, describe_unused};
 use crate::config::Config;
 use crate::config::postgres::Postgres;
@@ -54,6 +54,9 @@ pub(crate) async fn status(config: &Config, postgres: &Postgres, node: &Node) ->
             "peat_rejects has {count} rows of {name}, which this configuration lacks. Unless another bridge has that \
              table, run `DELETE FROM peat_rejects WHERE table_name = {literal}`."
         ));
+    }
+    if runs_with_other_imports(client, postgres, &slot.name).await? {
+        return Ok(format!("{text}\nA bridge with another configuration uses the slot {}.", slot.name));
     }
     for collection in marker::collections(node, config.partition(), &slot.name).await? {
         let is_imported = postgres.import.iter().any(|import| import.collection == collection);

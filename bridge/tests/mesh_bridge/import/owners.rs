@@ -22,8 +22,16 @@ async fn mistyped_collection_keeps_its_documents_through_changes_and_a_restart()
     let kept = [r#"a:1|"mine""#, r#"a:2|"mine""#, "a:3|1"];
     wait_for_equal("the change of its own document", kept, async || states(&node, "reports").await).await;
 
+    // The file is corrected, but the bridge still runs with the old one.
+    bridge.process.write("config.yaml", &config(&postgres, ""));
+    let status = bridge.run(&["status"]);
+    assert!(status.contains("another configuration") && !status.contains("drop-import"), "{status}");
+    let refused = bridge.try_run(&["drop-import", "reports", "--yes"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("another configuration"), "{refused:?}");
+    assert_eq!(states(&node, "reports").await, kept);
+
     bridge.process.end("TERM");
-    bridge.spawn_with("collection: reports", "collection: orders");
+    bridge.spawn();
     wait_until_equal(&postgres, &node).await;
     bridge.wait_until_ready().await;
     assert_eq!(states(&node, "reports").await, kept);
