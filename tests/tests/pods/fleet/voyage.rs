@@ -47,7 +47,8 @@ async fn fleet_keeps_every_write_through_mishaps_and_its_own_upgrade() -> Result
         with_cluster("voyage-ship", async |ship| {
             let Some(fleet) = Fleet::set_up(hub, ship, seed).await? else { return Ok(()) };
             let rng = StdRng::seed_from_u64(seed);
-            let mut voyage = Voyage { fleet, logbook: Logbook::default(), rng, legs: 0, mishaps: Vec::new() };
+            let logbook = Logbook::default();
+            let mut voyage = Voyage { fleet, logbook, rng, legs: 0, mishaps: Vec::new(), is_upgraded: false };
             let outcome = voyage.sail(Duration::from_secs(seconds)).await;
             voyage.fleet.explain(outcome)
         })
@@ -63,6 +64,7 @@ struct Voyage {
     legs: usize,
     /// Those that are still to come, before all are shuffled again.
     mishaps: Vec<Mishap>,
+    is_upgraded: bool,
 }
 
 impl Voyage {
@@ -106,7 +108,10 @@ impl Voyage {
         let mishap = self.next_mishap();
         self.fleet.report(&format!("leg {}: {mishap:?}", self.legs));
         self.retire_checked_data()?;
-        self.write_at_each_place()?;
+        // The ship gets its application by the rollout of the first leg.
+        if self.legs > 1 {
+            self.write_at_each_place()?;
+        }
         self.begin_rollouts()?;
         self.write(WRITES);
         self.strike(mishap).await?;
@@ -120,7 +125,10 @@ impl Voyage {
             if let Some(mishap) = self.mishaps.pop() {
                 return mishap;
             }
-            self.mishaps = Mishap::ALL.to_vec();
+            self.mishaps = Mishap::ALWAYS.to_vec();
+            if self.is_upgraded {
+                self.mishaps.extend(Mishap::AFTER_THE_UPGRADE);
+            }
             self.mishaps.shuffle(&mut self.rng);
         }
     }
@@ -156,6 +164,9 @@ impl Voyage {
         self.sail_until(RECOVERY_TIMEOUT, "machine_is_upgraded").await?;
         self.sail_until(RECOVERY_TIMEOUT, "ship_is_upgraded").await?;
         self.sail_until(STATUS_TIMEOUT, "shows_new_version aurora && shows_new_version tablet").await?;
+        self.is_upgraded = true;
+        // This build meets each mishap once before it meets any twice.
+        self.mishaps.clear();
         self.converge().await
     }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::Voyage;
 use super::fleet::Place;
-use super::logbook::Items;
+use super::logbook::{File, Items};
 
 /// Each place has so many documents in a leg, so that it also overwrites and deletes some.
 const DOCUMENTS: usize = 12;
@@ -72,7 +72,7 @@ impl Voyage {
     fn put_file(&mut self, place: Place, value: &str) -> bool {
         let name = format!("{place}:{value}");
         let Ok(hash) = self.fleet.run(&format!("put_file {place} {name}")) else { return false };
-        self.logbook.files.push((name, hash));
+        self.logbook.files.push(File { writer: place, name, hash });
         true
     }
 
@@ -97,7 +97,7 @@ impl Voyage {
         for id in &ids {
             self.logbook.record(id, None, is_acknowledged);
         }
-        for (name, _) in std::mem::take(&mut self.logbook.files) {
+        for File { name, .. } in std::mem::take(&mut self.logbook.files) {
             self.fleet.run(&format!("at {} file delete {name}", Place::Hub))?;
         }
         self.logbook.elements = Items::default();
@@ -115,9 +115,12 @@ impl Voyage {
         ensure!(exported.lines().eq(at_hub.keys()), "the table logs has other rows: {exported}");
         let messages = self.fleet.run("cat messages")?;
         self.logbook.messages.check_at_least_once(&Vec::from_iter(messages.lines())).context("the messages")?;
-        for (name, hash) in &self.logbook.files {
-            let found = self.fleet.run(&format!("at {} file get {name} - --wait 5s | sha256sum", Place::Hub))?;
-            ensure!(found.ends_with(hash), "the file {name} has another content");
+        // A file is in the partition of its writer, which no other site may read.
+        for File { writer, name, hash } in &self.logbook.files {
+            for place in [Place::Hub, *writer] {
+                let found = self.fleet.run(&format!("at {place} file get {name} - --wait 5s | sha256sum"))?;
+                ensure!(found.ends_with(hash), "the file {name} has another content at {place}");
+            }
         }
         Ok(())
     }

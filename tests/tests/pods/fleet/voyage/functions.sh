@@ -291,8 +291,23 @@ shows_new_version() { hub peat sites | grep -E "^$1 .* $VERSION "; }
 # shellcheck disable=SC2016 # The sandbox has other process IDs.
 cut_power() { in_sandbox 'kill -9 "$(systemd_pid)" && while kill -0 "$NSPAWN" 2>/dev/null; do sleep 0.1; done'; }
 # shellcheck disable=SC2016 # Only the sandbox has this disk.
-fill_disk() { in_sandbox 'fallocate -l $(($(df -B1 --output=avail disk | tail -1) - 100000)) disk/filler; cat /dev/zero >>disk/filler || true'; }
+fill_disk() { in_sandbox '[ -e disk/filler ] || fallocate -l $(($(df -B1 --output=avail disk | tail -1) - 100000)) disk/filler; cat /dev/zero >>disk/filler || true'; }
 free_disk() { in_sandbox 'rm disk/filler'; }
+copy_disk() { in_sandbox 'rm -rf copy && cp -a disk copy'; }
+restore_disk() { in_sandbox 'rm -rf disk/* && cp -a copy/. disk && echo "the disk has an old image"'; }
+
+# flip_bit NUMBER flips a bit in the machine's database. The number chooses a file, and a byte in it that is not zero.
+flip_bit() { NUMBER=$1 in_sandbox "$(declare -f flip_bit_here); flip_bit_here"; }
+flip_bit_here() {
+  local files file bytes position value
+  mapfile -t files < <(find disk/peat-node -path '*/store/*' -type f -size +2 | sort)
+  file=${files[NUMBER % ${#files[@]}]}
+  mapfile -t bytes < <(cmp -l -n 1000000 "$file" /dev/zero 2>/dev/null)
+  read -r position value _ <<<"${bytes[NUMBER / 100 % ${#bytes[@]}]}"
+  printf '%b' "\\0$(printf %o $((8#$value ^ 1)))" | dd of="$file" bs=1 seek=$((position - 1)) conv=notrunc status=none
+  echo "byte $position of $file is changed"
+}
+
 announce() { hub patch peatmesh coast --type merge -p "{\"spec\": {\"expose\": {\"addresses\": $1}}}"; }
 
 is_connected() { hub peat sites | grep -E "^$1 +[A-Za-z]+ +Connected "; }

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 
+use super::fleet::Place;
+
 /// The writes of the whole voyage.
 #[derive(Debug, Default)]
 pub(super) struct Logbook {
@@ -17,10 +19,19 @@ pub(super) struct Logbook {
     pub(super) messages: Items,
     /// The rows of the table `orders`.
     pub(super) rows: Items,
-    /// The name and the SHA-256 of each acknowledged file of this leg.
-    pub(super) files: Vec<(String, String)>,
+    /// The acknowledged files of this leg.
+    pub(super) files: Vec<File>,
     pub(super) attempts: usize,
     pub(super) acknowledgements: usize,
+}
+
+/// A file that an application has put.
+#[derive(Debug)]
+pub(super) struct File {
+    pub(super) writer: Place,
+    pub(super) name: String,
+    /// As `sha256sum` prints it.
+    pub(super) hash: String,
 }
 
 impl Logbook {

@@ -18,10 +18,13 @@ pub(super) enum Mishap {
     MistypedAddress,
     PrunedSites,
     OldManifest,
+    OldDiskImage,
+    FlippedBit,
 }
 
 impl Mishap {
-    pub(super) const ALL: [Self; 9] = [
+    /// Those that strike both releases.
+    pub(super) const ALWAYS: [Self; 9] = [
         Self::OutageOfTheShip,
         Self::OutageOfTheMachine,
         Self::PowerCutAtTheHub,
@@ -32,6 +35,9 @@ impl Mishap {
         Self::PrunedSites,
         Self::OldManifest,
     ];
+
+    /// Those that strike only this build, because a fault that they showed in `753cf511` could not be corrected.
+    pub(super) const AFTER_THE_UPGRADE: [Self; 2] = [Self::OldDiskImage, Self::FlippedBit];
 }
 
 impl Voyage {
@@ -61,8 +67,8 @@ impl Voyage {
                 self.fleet.run("boot").map(drop)
             }
             Mishap::FullDisk => {
-                self.fleet.run("fill_disk")?;
-                self.sail_while_the_hub_shows("needs_attention tablet").await?;
+                // The node makes room by evicting cached files, so the other program goes on filling the disk.
+                self.sail_while_the_hub_shows("fill_disk && needs_attention tablet").await?;
                 self.fleet.run("free_disk").map(drop)
             }
             Mishap::MistypedAddress => {
@@ -79,7 +85,25 @@ impl Voyage {
                 self.fleet.run("hub peat resume --all").map(drop)
             }
             Mishap::OldManifest => self.apply_the_manifest_of_the_revoked_site(),
+            Mishap::OldDiskImage => {
+                self.fleet.run("cut_power && copy_disk && boot")?;
+                self.write(2 * WRITES);
+                self.damage_the_disk("restore_disk").await
+            }
+            Mishap::FlippedBit => {
+                let number: u32 = self.rng.random();
+                self.damage_the_disk(&format!("flip_bit {number}")).await
+            }
         }
+    }
+
+    /// Runs `script` on the disk of the machine while it is off. No node can bring back a write that only the damaged
+    /// disk had, so the fleet converges first.
+    async fn damage_the_disk(&mut self, script: &str) -> Result<()> {
+        self.converge().await?;
+        let damage = self.fleet.run(&format!("cut_power && {script}"))?;
+        self.fleet.report(damage.trim());
+        self.fleet.run("boot").map(drop)
     }
 
     /// The hub must show the trouble soon. The applications go on for a while after that.
