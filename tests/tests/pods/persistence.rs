@@ -119,7 +119,8 @@ async fn stores_keep_every_write_whichever_pods_end() -> Result<()> {
 async fn store_on_a_new_volume_is_not_durable_while_an_older_volume_has_the_documents() -> Result<()> {
     let (release, _guard) = Release::shared().await?;
     let mesh = Mesh::create(release, "older").await?;
-    let (cluster, namespace) = (&release.cluster, mesh.namespace.name());
+    let cluster = &release.cluster;
+    let namespace = mesh.namespace.name();
     let lost = volumes::provide(cluster, namespace, &["data-peat-store-coast-0"]).await?;
     let mut volumes = volumes::provide(cluster, namespace, &["data-peat-store-coast-1"]).await?;
     add_stores(&mesh).await?;
