@@ -194,7 +194,8 @@ async fn node_from_a_complete_backup_keeps_its_format_and_holds_no_peer_back() {
         node.kill();
         let node = restored(&backup, &[]).await;
         let peer = started(&[]).await;
-        peer.connect(&node).await.unwrap();
+        // The archive has brought the old key, so the test does not know the endpoint ID of the restored node.
+        node.connect(&peer).await.unwrap();
         put(&node, "small", &order("small", 3)).await;
         arrives(&peer, "small", &order("small", 3)).await;
         writes_format(&node, format).await;
