@@ -64,7 +64,6 @@ pub enum FileCommand<Api: Args> {
 #[derive(Debug, Args)]
 pub struct FilePutArgs {
     /// File or directory to read, or `-` for standard input
-    #[arg(value_name = "PATH")]
     pub source: PathBuf,
     /// Name in the mesh. If it ends with `/`, the last part of SOURCE is appended [default: the last part of SOURCE]
     pub name: Option<String>,
