@@ -129,7 +129,12 @@ pub(super) async fn has_holder(client: &Client, name: &str) -> Result<bool> {
 
 /// Whether a bridge has the lock of this name, and does something else than `work`.
 pub(super) async fn has_other_holder(client: &Client, name: &str, work: &str) -> Result<bool> {
-    Ok(has_holder(client, name).await? && !is_held(client, WORK_CLASS, &format!("{name} {work}")).await?)
+    Ok(has_holder(client, name).await? && !is_held(client, WORK_CLASS, &work_lock(name, work)).await?)
+}
+
+/// The name of the lock by which the holder of `name` shows its `work`.
+fn work_lock(name: &str, work: &str) -> String {
+    format!("{name} {work}")
 }
 
 async fn is_held(client: &Client, class: i32, name: &str) -> Result<bool> {
@@ -140,7 +145,7 @@ async fn is_held(client: &Client, class: i32, name: &str) -> Result<bool> {
 
 /// Waits while another bridge has the lock. That is no problem only if it does the same `work`, which is any text.
 pub(super) async fn lock(client: &Client, name: &str, work: &str, status: &Status) -> Result<()> {
-    let work = format!("{name} {work}");
+    let work = work_lock(name, work);
     let mut is_logged = false;
     while !try_lock(client, name).await? {
         if is_held(client, WORK_CLASS, &work).await? {
