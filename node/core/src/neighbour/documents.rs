@@ -378,6 +378,11 @@ impl Neighbour {
         is_early: bool,
         batch: &mut PendingRows<'_>,
     ) {
+        // While commits fail, this one would fail too. The node would then revert the row, ask the peer to acknowledge
+        // it, and get this frame again, as fast as the link allows. A later comparison names the tombstones again.
+        if local.disk_fault.is_some() {
+            return;
+        }
         for (key, version) in theirs {
             if self.is_leftover(&key) && local.replica.deletes.has_plain_expiry(&key) {
                 // This node does not collect an expiry that it no longer replicates. It counts such a row until a peer
