@@ -90,7 +90,7 @@ pub enum Frame {
     /// otherwise the two would find the difference again and again. Since version 2.
     Collected(Vec<(Key, Version)>),
     /// The receiver's permissions at the sender. Both then compare only what they share. A node that never got this
-    /// frame may do everything. Since version 3, like all frames below.
+    /// frame may do everything. Since version 3, like all frames below except [`Frame::Clock`].
     Permissions(Permissions),
     /// Digest of the shared rows; takes the place of [`Frame::Root`] if not everything is shared. The number is the
     /// fingerprint of the [`Frame::Permissions`] that the sender got from the receiver. The receiver answers with the
