@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::{
     inject::{InjectConfig, Limits, SidecarTemplate},
     labels,
-    mesh::{StorePlan, ValidatedMesh, check_resources, requirements},
+    mesh::{StorePlan, Stores, ValidatedMesh, check_resources, requirements},
     names::{NamespacedName, store_name, store_ordinal},
     registry,
 };
@@ -65,6 +65,17 @@ impl StoreObjects {
         set["spec"]["updateStrategy"] =
             json!({"type": "RollingUpdate", "rollingUpdate": {"partition": plan.partition}});
         set
+    }
+
+    /// The PodDisruptionBudget. It allows no eviction while that would delete the only copy of a document.
+    pub fn planned_budget(&self, stores: &Stores) -> Value {
+        let mut budget = self.budget.clone();
+        if !stores.may_evict() {
+            budget["spec"]["maxUnavailable"] = json!(0);
+            // A store that is not ready, for example because its disk is full, still has its documents.
+            budget["spec"]["unhealthyPodEvictionPolicy"] = json!("IfHealthyBudget");
+        }
+        budget
     }
 }
 

@@ -94,7 +94,8 @@ impl StoreApplier {
         if site.is_none() || objects.is_none() {
             write::<DaemonSet>(client, mesh, &held_images::name(&mesh.key.name), None).await?;
         }
-        write::<PodDisruptionBudget>(client, mesh, name, objects.as_ref().map(|objects| &objects.budget)).await?;
+        let budget = objects.as_ref().map(|objects| objects.planned_budget(stores));
+        write::<PodDisruptionBudget>(client, mesh, name, budget.as_ref()).await?;
         self.write_registry(mesh, stores, objects.as_ref().and_then(|objects| objects.registry.clone())).await?;
         if objects.is_none() || (!is_upgrading && has_converged(&written, stores)) {
             let stores = Stores { written: written.clone(), ..stores.clone() };

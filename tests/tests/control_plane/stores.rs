@@ -79,7 +79,11 @@ async fn store_runs_in_a_restricted_namespace_and_every_pod_dials_it() -> Result
     claims.patch(&claim, &PatchParams::default(), &held).await?;
     claims.delete(&claim, &DeleteParams::default()).await?;
     harness.wait_for_reason("harbour", "Durable", "ClaimDeleted").await?;
+    let budgets = harness.api::<PodDisruptionBudget>();
+    let allows = |pods: u8| move |budget: &PodDisruptionBudget| json!(budget.spec)["maxUnavailable"] == pods;
+    wait_for_object(TIMEOUT, "a budget that keeps the only copy", &budgets, SET, allows(0)).await?;
     claims.patch(&claim, &PatchParams::default(), &Patch::Merge(json!({ "metadata": { "finalizers": null } }))).await?;
+    wait_for_object(TIMEOUT, "the usual budget", &budgets, SET, allows(1)).await?;
     harness.namespace.delete().await
 }
 

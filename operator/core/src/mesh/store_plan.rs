@@ -114,6 +114,11 @@ impl Stores {
         }
     }
 
+    /// Whether any one store may be evicted without losing a document.
+    pub fn may_evict(&self) -> bool {
+        self.pods.keys().all(|ordinal| self.may_restart(*ordinal))
+    }
+
     /// Whether the pod of this store may be replaced without losing a document.
     fn may_restart(&self, ordinal: i32) -> bool {
         if !self.is_claim_deleted(ordinal) {
@@ -205,6 +210,21 @@ mod tests {
         stores.claim(1).is_deleted = true;
         stores.pod(1).handover = Handover::Done;
         assert_eq!(plan(&stores).partition, 2, "each relies on the other");
+    }
+
+    #[test]
+    fn no_store_is_evicted_while_a_deleted_claim_may_have_the_only_copy() {
+        let handovers = [Handover::Unknown, Handover::Unsupported, Handover::Waiting(String::new()), Handover::Done];
+        for replicas in [1, 2] {
+            for handover in &handovers {
+                let mut stores = stores(&format!("{{replicas: {replicas}}}"), replicas);
+                stores.pod(0).handover = handover.clone();
+                assert!(stores.may_evict());
+                stores.claim(0).is_deleted = true;
+                let has_copy = replicas == 2 && *handover == Handover::Done;
+                assert_eq!(stores.may_evict(), has_copy, "{replicas} stores, {handover:?}");
+            }
+        }
     }
 
     #[test]
