@@ -4,6 +4,9 @@ use crate::id::WorkloadId;
 use crate::order::Refusal;
 use std::path::PathBuf;
 
+/// Begins each refusal of this module, in every release. A result on the mesh shows its cause only by this text.
+pub(crate) const NO_ROOM: &str = "no room:";
+
 /// The limits for all workloads together.
 #[derive(Debug)]
 pub struct Capacity {
@@ -28,7 +31,7 @@ impl Capacity {
         let needed = needed >> 20;
         let free = free >> 20;
         Err(Refusal::Capacity(format!(
-            "no room: {id} may take {needed} MiB of memory, and {free} MiB are not reserved; lower its limit, or stop other workloads"
+            "{NO_ROOM} {id} may take {needed} MiB of memory, and {free} MiB are not reserved; lower its limit, or stop other workloads"
         )))
     }
 
@@ -45,7 +48,7 @@ impl Capacity {
         let free = free >> 20;
         let reserve = reserve >> 20;
         Err(Refusal::Disk(format!(
-            "no room: the disk of {folder} has {free} MiB left, and new orders need {reserve} MiB; free some space"
+            "{NO_ROOM} the disk of {folder} has {free} MiB left, and new orders need {reserve} MiB; free some space"
         )))
     }
 }

@@ -102,3 +102,25 @@ async fn named_machine_with_a_new_key_degrades_the_rollout_and_does_not_block_th
     headquarters.run("forget boreas").await.unwrap();
     headquarters.sees("deployment get web", "complete - 2 healthy").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn update_for_which_a_machine_lacks_memory_degrades_the_rollout() {
+    let (hub, edge) = pair();
+    let mut headquarters = Headquarters::new(&hub).await;
+    headquarters.start_controller();
+    let _machines = ["aurora", "boreas"].map(|name| machine(name, &edge, &headquarters));
+    for name in ["aurora", "boreas"] {
+        headquarters.sees("fleet", name).await;
+    }
+    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap();
+    let kibibytes: u64 = meminfo.split_whitespace().nth(1).unwrap().parse().unwrap();
+    let large = |id: &str, revision: &str| {
+        let container = json!({ "image": revision, "resources": { "memory_bytes": (kibibytes << 10) / 100 * 60 } });
+        json!({ "id": id, "revision": revision, "container": container })
+    };
+    headquarters.deploy(&large("db", "r1"), "--to=boreas --soak=0s --wait").await.unwrap();
+    headquarters.deploy(&manifest("r1"), "--to=aurora,boreas --soak=0s --wait").await.unwrap();
+
+    let refusal = headquarters.deploy(&large("web", "r2"), "--wait").await.unwrap_err();
+    assert!(refusal.contains("degraded: 1 blocked, 1 healthy; boreas: no room"), "{refusal}");
+}

@@ -1,6 +1,7 @@
 //! Finds the machines that a deployment selects, and what is known of each.
 
 use super::Planner;
+use crate::admission::NO_ROOM;
 use crate::command::{is_group, is_target};
 use crate::fleet::assignment::{Assignment, DeploymentTerms};
 use crate::fleet::deployment::Revision;
@@ -97,8 +98,9 @@ impl Candidate<'_> {
                 let is_running = matches!(self.state, MachineState::Healthy | MachineState::Soaking);
                 self.wave.is_none() || !is_running
             }
-            // A maintenance window holds back only updates, so this machine lacks memory or disk space.
-            None => self.state == MachineState::Blocked && self.machine.reported(workload) == Reported::Absent,
+            None if self.state != MachineState::Blocked => false,
+            // An update may also wait for a maintenance window, which is no fault. A first installation never does.
+            None => self.message.starts_with(NO_ROOM) || self.machine.reported(workload) == Reported::Absent,
         }
     }
 
