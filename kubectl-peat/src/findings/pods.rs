@@ -89,7 +89,10 @@ fn injection(objects: &Objects, pod: &Pod, namespace: &str, status: PodStatus) -
         }
         PodStatus::Missing { mesh: _, reason, message } => (reason, message),
     };
-    let problem = "it requests a sidecar and has none";
+    let problem = match has_sidecar(&pod.metadata) {
+        true => "its sidecar cannot join the mesh that it requests",
+        false => "it requests a sidecar and has none",
+    };
     if objects.is_excluded(namespace) {
         let hint = format!(
             "the webhook excludes namespace {namespace}: run the pod in another one, or change webhook.excludedNamespaces of the chart"

@@ -329,6 +329,15 @@ fn pods_with_the_same_fault_share_a_finding() {
 }
 
 #[test]
+fn pod_whose_mesh_is_gone_is_not_said_to_lack_its_sidecar() {
+    let mut cluster = healthy();
+    set(&mut cluster, "/meshes/0", Value::Null);
+    let found = find_at(&cluster, NOW);
+    let finding = found.iter().find(|finding| finding.reason == "UnknownMesh").unwrap();
+    assert_eq!(finding.problem, "its sidecar cannot join the mesh that it requests");
+}
+
+#[test]
 fn pods_of_a_mesh_that_was_created_again_are_in_it() {
     let mut cluster = healthy();
     set(&mut cluster, "/meshes/0/metadata/uid", json!("second"));
