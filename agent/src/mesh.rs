@@ -264,6 +264,7 @@ impl Mesh {
             let lacks_peer = (!self.heartbeat.has_peers).then(|| NO_PEER.to_owned());
             self.contact.set_obstacle(lacks_peer.or_else(|| self.refusal.clone()));
             self.executor.update_results();
+            self.heartbeat.check_clock(&node).await;
             let Executor { write_buffer, soak_times, .. } = &mut self.executor;
             self.heartbeat.report(&self.manager, soak_times, write_buffer);
             write_buffer.flush(&node).await?;

@@ -61,6 +61,8 @@ pub(super) struct Heartbeat {
     /// wrong. Reports use the node's time, because headquarters decides from the time in a heartbeat whether the
     /// machine is offline.
     clock_error: i64,
+    /// What [`Self::clock_at_start`] was when `clock_error` was measured.
+    measured_clock: i64,
     capacity: Value,
     used: Value,
     started: Instant,
@@ -86,6 +88,7 @@ impl Heartbeat {
             clones: Clones::default(),
             challenge: String::new(),
             clock_error: 0,
+            measured_clock: 0,
             capacity: json!({ "cpus": cpus, "memory_mb": memory >> 20 }),
             used: Value::Null,
             started: Instant::now(),
@@ -111,8 +114,7 @@ impl Heartbeat {
     /// Increments `seq` and samples the usage, so that the next heartbeat is written even if nothing else has changed.
     pub(super) async fn beat(&mut self, node: &Node, manager: &Manager) -> Result<(), CallError> {
         self.check_peers(node).await?;
-        let clock_error = node.time().await.now.seconds() - now().seconds();
-        self.clock_error = if clock_error.abs() < MIN_CLOCK_ERROR { 0 } else { clock_error };
+        self.measure_clock(node).await;
         self.seq += 1;
         let statuses = manager.statuses(None);
         let usages = || statuses.iter().filter_map(|status| status.usage.as_option());
@@ -122,6 +124,25 @@ impl Heartbeat {
             "memory_mb": usages().map(|usage| usage.memory_bytes).sum::<i64>() >> 20,
         });
         Ok(())
+    }
+
+    /// Measures the error of the clock again if the clock was set. Otherwise the reports until the next heartbeat would
+    /// be dated by the old error, and headquarters would take the machine for offline, or for online for years.
+    pub(super) async fn check_clock(&mut self, node: &Node) {
+        if (self.clock_at_start() - self.measured_clock).abs() >= MIN_CLOCK_ERROR {
+            self.measure_clock(node).await;
+        }
+    }
+
+    async fn measure_clock(&mut self, node: &Node) {
+        self.measured_clock = self.clock_at_start();
+        let clock_error = node.time().await.now.seconds() - now().seconds();
+        self.clock_error = if clock_error.abs() < MIN_CLOCK_ERROR { 0 } else { clock_error };
+    }
+
+    /// When the agent started, by the present clock of the machine. It changes only if that clock is set.
+    fn clock_at_start(&self) -> i64 {
+        now().seconds() - self.started.elapsed().as_secs().cast_signed()
     }
 
     /// Seconds since the Unix epoch.
