@@ -81,6 +81,11 @@ impl Voyage {
         self.upgrade().await?;
         self.sail_level_until(began + duration).await?;
         self.fleet.until(RECOVERY_TIMEOUT, "hub peat check && aboard check").await?;
+        // The hub reports a clone for ten minutes, which would hide any other trouble of the machine. So this comes last.
+        self.fleet.report("a clone of the machine");
+        self.strike(Mishap::ClonedDisk).await?;
+        self.write(WRITES);
+        self.await_all_writes().await?;
         self.fleet.report(&self.logbook.summary());
         self.notices_a_planted_loss()
     }
@@ -191,11 +196,15 @@ impl Voyage {
     /// The applications pause, until the hub shows both sites as connected and every place agrees with the logbook.
     async fn converge(&mut self) -> Result<()> {
         self.fleet.until(RECOVERY_TIMEOUT, "is_connected aurora && is_connected tablet").await?;
+        self.await_all_writes().await?;
+        self.fleet.run("is_not_connected stolen").map(drop)
+    }
+
+    async fn await_all_writes(&mut self) -> Result<()> {
         wait_for(RECOVERY_TIMEOUT, "all acknowledged writes", async || {
             self.check().map_err(|error| format!("{error:#}"))
         })
-        .await?;
-        self.fleet.run("is_not_connected stolen").map(drop)
+        .await
     }
 
     /// The check is worth something only if it can fail. So a document disappears behind the logbook's back.

@@ -216,6 +216,6 @@ async fn start_shell(hub: &Cluster, ship: &Cluster, docker: &Docker) -> Result<S
     bash.env("OLD", earlier::LAST.sources().await?).env("NEW", program("peat-node").with_file_name(""));
     bash.env("REPOSITORY", concat!(env!("CARGO_MANIFEST_DIR"), "/..")).env("VERSION", env!("CARGO_PKG_VERSION"));
     bash.env("DEBIAN", debian::machine().await?).env("NFPM", packages::NFPM.ensure().await?.join("nfpm"));
-    bash.env("SANDBOX", enter.join(" "));
+    bash.env("SANDBOX", enter.join(" ")).env("LIBFAKETIME", apt::tool("faketime/libfaketimeMT.so.1").await?);
     Ok(Shell::start(bash.args(["-o", "pipefail"])))
 }

@@ -85,11 +85,16 @@ start_servers() {
 # Forwards a port to the hub's registry. That ends when its store restarts, and the next one keeps the address.
 log_in() {
   crane catalog "$HUB" &>/dev/null && return
-  [ -z "${FORWARD:-}" ] || kill "$FORWARD" 2>/dev/null
+  # The last process must have freed the port, and its output must not count for the next one.
+  [ -z "${FORWARD:-}" ] || { kill "$FORWARD" && wait "$FORWARD"; } 2>/dev/null
+  : >forward
   kubectl port-forward service/peat-registry-coast "${HUB#*:}:5000" --address 127.0.0.1 --kubeconfig "$HUB_CONFIG" \
     -n "$HUB_NAMESPACE" &>forward &
   FORWARD=$!
-  until grep -q Forwarding forward; do kill -0 "$FORWARD" && sleep 0.1 || return; done
+  until grep -q Forwarding forward; do
+    kill -0 "$FORWARD" || { cat forward && return 1; }
+    sleep 0.1
+  done
   HUB=$(grep -om1 '127.0.0.1:[0-9]*' forward) && crane auth login "$HUB" -u ci -p secret-of-the-pipeline
 }
 
@@ -308,12 +313,37 @@ flip_bit_here() {
   echo "byte $position of $file is changed"
 }
 
+# boot_with_clock OFFSET boots the machine so that Peat's services see a wall clock with this offset, such as +3y.
+boot_with_clock() {
+  cp "$LIBFAKETIME" machine/usr/lib/libfaketime.so && set_clock "$1" && mkdir -p "$CLOCK_SETTINGS" &&
+    cat >"$CLOCK_SETTINGS/clock.conf" <<END && boot
+[Service]
+Environment=LD_PRELOAD=/usr/lib/libfaketime.so FAKETIME_TIMESTAMP_FILE=/usr/lib/clock FAKETIME_NO_CACHE=1
+Environment=FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1
+END
+}
+CLOCK_SETTINGS=machine/etc/systemd/system/peat-.service.d
+set_clock() { echo "$1" >clock && chmod 644 clock && mv clock machine/usr/lib/clock; }
+correct_clock() { set_clock +0 && rm -r "$CLOCK_SETTINGS"; }
+
+# A second machine that runs a copy of the node's disk.
+start_clone() {
+  "$NEW/peat-node" --data-dir copy/peat-node --listen "unix://$HOME/clone.sock" --discovery-mode none --iroh-udp-port 0 &>clone.log &
+  CLONE=$!
+}
+
+stop_clone() {
+  kill -9 "$CLONE" || return
+  wait "$CLONE"
+  true
+}
+
 announce() { hub patch peatmesh coast --type merge -p "{\"spec\": {\"expose\": {\"addresses\": $1}}}"; }
 
-is_connected() { hub peat sites | grep -E "^$1 +[A-Za-z]+ +Connected "; }
+has_state() { hub peat sites | grep -E "^$1 +[A-Za-z]+ +$2 "; }
+is_connected() { has_state "$1" Connected; }
 # With `! is_connected`, a failure of the plugin would count as success.
 is_not_connected() { hub peat sites >table && ! grep -E "^$1 +[A-Za-z]+ +Connected " table; }
-is_away() { hub peat sites | grep -E "^$1 +[A-Za-z]+ +Away "; }
 needs_attention() { hub peat sites --needs-attention | grep "^$1 "; }
 
 # store_process KUBECTL POD prints the process ID of a store.
@@ -345,7 +375,9 @@ describe() {
   hub peat delivery describe app
   headquarters fleet
   hub logs deployment/bridge-peat-bridge -c bridge --tail 15
-  ship get pods -A
+  ship get pods,nodes -A
+  # If the ship's Kubernetes node is down, only these show why.
+  tail -n 8 "${SHIP_CONFIG%/*}"/log/{containerd,kubelet}.log
   aboard check
   on_machine 'peat-node status; journalctl --no-pager -n 40 -u "peat-*"'
   true

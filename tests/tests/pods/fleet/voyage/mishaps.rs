@@ -20,6 +20,9 @@ pub(super) enum Mishap {
     OldManifest,
     OldDiskImage,
     FlippedBit,
+    ClockAhead,
+    ClockBehind,
+    ClonedDisk,
 }
 
 impl Mishap {
@@ -37,7 +40,8 @@ impl Mishap {
     ];
 
     /// Those that strike only this build, because a fault that they showed in `753cf511` could not be corrected.
-    pub(super) const AFTER_THE_UPGRADE: [Self; 2] = [Self::OldDiskImage, Self::FlippedBit];
+    pub(super) const AFTER_THE_UPGRADE: [Self; 4] =
+        [Self::OldDiskImage, Self::FlippedBit, Self::ClockAhead, Self::ClockBehind];
 }
 
 impl Voyage {
@@ -46,12 +50,12 @@ impl Voyage {
         match mishap {
             Mishap::OutageOfTheShip => {
                 self.fleet.ship.set_site_link(false).await?;
-                self.sail_while_the_hub_shows("is_away aurora").await?;
+                self.sail_while_the_hub_shows("has_state aurora Away").await?;
                 self.fleet.ship.set_site_link(true).await
             }
             Mishap::OutageOfTheMachine => {
                 self.fleet.set_satellite(Conditions::CUT);
-                self.sail_while_the_hub_shows("is_away tablet").await?;
+                self.sail_while_the_hub_shows("has_state tablet Away").await?;
                 self.fleet.set_satellite(SATELLITE);
                 Ok(())
             }
@@ -94,7 +98,22 @@ impl Voyage {
                 let number: u32 = self.rng.random();
                 self.damage_the_disk(&format!("flip_bit {number}")).await
             }
+            Mishap::ClockAhead => self.boot_with_a_wrong_clock("+3y").await,
+            Mishap::ClockBehind => self.boot_with_a_wrong_clock("-3y").await,
+            Mishap::ClonedDisk => {
+                self.fleet.run("cut_power && copy_disk && boot && start_clone")?;
+                self.sail_while_the_hub_shows("has_state tablet Cloned").await?;
+                self.fleet.run("stop_clone").map(drop)
+            }
         }
+    }
+
+    /// The machine must sync while its clock is still wrong. Then the clock is corrected under the running programs.
+    async fn boot_with_a_wrong_clock(&mut self, offset: &str) -> Result<()> {
+        self.fleet.run(&format!("cut_power && boot_with_clock {offset}"))?;
+        self.sail_while_the_hub_shows("has_state tablet ClockWrong").await?;
+        self.await_all_writes().await?;
+        self.fleet.run("correct_clock").map(drop)
     }
 
     /// Runs `script` on the disk of the machine while it is off. No node can bring back a write that only the damaged
