@@ -86,7 +86,8 @@ start_servers() {
 log_in() {
   crane catalog "$HUB" &>/dev/null && return
   # The last process must have freed the port, and its output must not count for the next one.
-  [ -z "${FORWARD:-}" ] || { kill "$FORWARD" && wait "$FORWARD"; } 2>/dev/null
+  # If it has exited, its ID may belong to another process by now.
+  if jobs -pr | grep -qx "${FORWARD:-none}"; then kill "$FORWARD" && wait "$FORWARD"; fi
   : >forward
   kubectl port-forward service/peat-registry-coast "${HUB#*:}:5000" --address 127.0.0.1 --kubeconfig "$HUB_CONFIG" \
     -n "$HUB_NAMESPACE" &>forward &
