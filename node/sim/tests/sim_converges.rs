@@ -46,7 +46,7 @@ const COMBINED_REGRESSIONS: [(u64, usize); 13] = [
 ];
 
 /// The same, of runs with mishaps.
-const MISHAP_REGRESSIONS: [(u64, usize); 37] = [
+const MISHAP_REGRESSIONS: [(u64, usize); 38] = [
     (14, 2),
     (18, 2),
     (68, 2),
@@ -84,6 +84,7 @@ const MISHAP_REGRESSIONS: [(u64, usize); 37] = [
     (1490, 3),
     (868, 3),
     (408, 2),
+    (784, 2),
 ];
 
 /// The verdicts that every batch of combined seeds must reach, or its checks are void.

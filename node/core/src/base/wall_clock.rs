@@ -355,6 +355,16 @@ impl WallClock {
         }
     }
 
+    /// This node has accepted a write that was `written` then, and whose lifetime is over by the node's time.
+    ///
+    /// A peer that is further behind may have relayed it from a third clock, which no report shows. Both may lose their
+    /// disks once this node has the write. So the end of the dispute must not expire it.
+    pub(crate) fn on_overdue_write(&mut self, written: Duration) {
+        if self.known.gaps.widen_dispute(self.known.time.saturating_sub(written)) {
+            self.changes += 1;
+        }
+    }
+
     /// The last neighbour is gone. What is written from now on is dated by this node's time, which is its true age.
     pub(crate) fn on_alone(&mut self) {
         if self.known.shared_until == Some(OPEN) {

@@ -20,7 +20,7 @@
 //! In the result of a merge, `gaps` means that the received changes build on others that are missing here.
 //! `sender_behind` means that the sender lacks something that this node has.
 
-use super::expiry::LastWrite;
+use super::expiry::{LastWrite, lifetime};
 use super::kept_ttl::{last_change, last_of_encoded, may_hide_later_write};
 use super::loaded::{Full, Latest, Loaded};
 use super::save::FullRow;
@@ -73,6 +73,9 @@ impl Replica {
         let payload = self.expiry.expire_on_arrival(&policy, payload);
         self.observe_timestamps(&payload)?;
         let last = LastWrite::from(&payload);
+        if payload.is_live() && self.is_new_and_overdue(key, &policy, last) {
+            self.clock.on_overdue_write(last.newest.wall());
+        }
         if last.newest.is_expiry() && self.expiry.is_of_unknown_age(last.newest) {
             // The peer runs an earlier release, and has expired the document by a timestamp from a clock that was never
             // set. Such a timestamp does not show the document's age, so the document should stay. If the local row has
@@ -96,6 +99,13 @@ impl Replica {
             self.quarantine.release(key, last.newest);
         }
         Ok(merged)
+    }
+
+    /// Whether a peer's write is later than the row here, and lives only because this node doubts its own time.
+    fn is_new_and_overdue(&self, key: &Key, policy: &Policy, last: LastWrite) -> bool {
+        let written = last.newest.wall();
+        lifetime(policy, last).is_some_and(|lifetime| written + lifetime <= self.clock.time())
+            && self.index.get(key).is_none_or(|ours| ours.written < written)
     }
 
     /// Whether this node ignores a peer's tombstone. It does if the tombstone is an expiry that is old enough to be

@@ -665,6 +665,43 @@ fn write_of_a_slow_clock_outlasts_its_writer() {
 }
 
 #[test]
+fn write_of_a_slow_clock_outlasts_its_writer_and_a_slower_relay() {
+    for days in [-2, -10, -19] {
+        for id in IDS {
+            let [mut hub, mut relay, mut ship] = [1, 2, 3].map(TestNode::new);
+            set_clock(&mut relay, -19);
+            set_clock(&mut ship, days);
+            put(&mut ship, id, r#"{"n":1}"#, 3600);
+            sync_once(&mut ship, &mut relay);
+            sync_once(&mut relay, &mut hub);
+            hub.restart();
+            hub.is_synchronised = true;
+            hub.advance(MINUTE * 59);
+            assert!(hub.read(id).is_some(), "{days} {id}");
+            // The hub knows only that the write is no younger than the relay's clock allows.
+            hub.advance(DAY * 19);
+            assert_eq!(hub.read(id), None, "{days} {id}");
+        }
+    }
+}
+
+#[test]
+fn slow_peer_prolongs_no_document_that_the_node_had_before() {
+    for id in IDS {
+        let (mut hub, _) = pair(false);
+        let mut ship = TestNode::new(2);
+        set_clock(&mut ship, -19);
+        put(&mut hub, id, "{}", 3600);
+        sync_once(&mut hub, &mut ship);
+        pass(&mut hub, &mut ship, HOUR * 2);
+        sync_once(&mut hub, &mut ship);
+        hub.is_synchronised = true;
+        hub.advance(MINUTE);
+        assert_eq!(hub.read(id), None, "{id}");
+    }
+}
+
+#[test]
 fn delete_of_a_collected_expiry_reaches_a_peer() {
     let (mut hub, mut ship) = pair(true);
     put(&mut ship, "a", r#"{"n":1}"#, 60);

@@ -23,7 +23,7 @@ pub struct Gaps {
     pub(super) jumps: Vec<Gap>,
     /// How far a peer's clock is behind, while nothing shows which of the two is right.
     pub(super) dispute: Option<Gap>,
-    /// How much less another peer of that dispute is behind.
+    /// How much less another clock of that dispute is behind: that of a peer, or of a writer behind a peer.
     pub(super) spread: Duration,
 }
 
@@ -118,6 +118,17 @@ impl Gaps {
         // The reports of one peer differ a little too.
         self.spread = if is_later(most, least) { most - least } else { Duration::ZERO };
         before.is_none_or(|gap| gap.until != OPEN)
+    }
+
+    /// A dispute, if there is one, also concerns a clock that is only this much `behind`. Returns whether that is news.
+    pub(super) fn widen_dispute(&mut self, behind: Duration) -> bool {
+        let Some(gap) = self.dispute else { return false };
+        let least = gap.length.saturating_sub(self.spread);
+        if !is_later(least, behind) {
+            return false;
+        }
+        self.spread = gap.length - behind;
+        true
     }
 
     /// The dispute does not concern what is written from `time` on. Returns whether one was going on.
