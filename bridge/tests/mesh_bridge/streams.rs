@@ -5,6 +5,7 @@ use axum::Router;
 use axum::extract::State;
 use http::{HeaderMap, StatusCode};
 use peat_cluster::{apt, or_skip};
+use peat_names::disk::Threshold;
 use peat_test_kit::node::{Node, wait_until};
 use peat_test_kit::port::free_address;
 use std::net::SocketAddr;
@@ -380,7 +381,13 @@ async fn backlog_above_the_disk_of_the_receiver_blocks_no_document_and_arrives()
     }
     sender.bridge.kill_and_spawn();
     restore(&ship).await;
-    wait_until("a part of the backlog", async || hub.list("peat.bridge.stream.otlp").await.len() > 15).await;
+    // How many batches the hub takes depends on when it flushes its journal. It resumes below half of its budget.
+    wait_until("half of the hub's disk to fill", async || {
+        let disk = hub.mesh().await;
+        Threshold::HalfFull.is_reached(disk.disk_used_bytes, disk.disk_budget_bytes)
+    })
+    .await;
+    wait_until("the ship to stop sending", async || ship.mesh().await.peers[0].backlog == 0).await;
     ship.put("notes", "of the ship", "{}").await;
     wait_until("the document", async || hub.get("notes", "of the ship").await.is_some()).await;
     hub.put("notes", "of the hub", "{}").await;
