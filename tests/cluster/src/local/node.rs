@@ -29,6 +29,9 @@ const CONTAINERD: &str = "/run/containerd/containerd.sock";
 /// The DNS server's Service address.
 pub(crate) const DNS_SERVICE: &str = "10.96.0.10";
 const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(60);
+/// containerd logs this when its CRI service has recovered the containers of the last boot. It answers `ctr` before
+/// that, but a kubelet would exit.
+const CRI_IS_READY: &str = "Start streaming server";
 /// The kubelet sets these for the whole machine, which would then reboot at a kernel oops. It gets copies instead.
 const SYSCTLS: [&str; 6] = [
     "/proc/sys/vm/overcommit_memory",
@@ -53,7 +56,7 @@ pub(crate) fn prepare(state: &StateDir, pki: &Pki, server: &str, slot: Slot, too
     files::write(&state.path().join("kube-proxy.yaml"), format!("{:#}", kube_proxy(state, slot)))
 }
 
-/// Starts the sandbox with containerd, and waits until containerd responds.
+/// Starts the sandbox with containerd, and waits until containerd can serve a kubelet.
 pub(crate) async fn start_runtime(state: &StateDir, slot: Slot) -> Result<Sandbox> {
     let kept = state.path().join("node");
     let mut mounts = vec![Mount::Memory("/run")];
@@ -73,11 +76,15 @@ pub(crate) async fn start_runtime(state: &StateDir, slot: Slot) -> Result<Sandbo
         "--config".to_owned(),
         state.path().join("containerd.toml").display().to_string(),
     ];
-    let containerd = Program { name: "containerd", line, dir: state.path().to_owned(), log: state.log("containerd") };
+    let log = state.log("containerd");
+    // The log of the last boot has that line too.
+    files::remove(&log)?;
+    let containerd = Program { name: "containerd", line, dir: state.path().to_owned(), log: log.clone() };
     let mut launcher = sandbox.launcher(state);
     launcher.start(containerd)?;
     let answers = wait_for(CONTAINERD_TIMEOUT, "containerd", async || match launcher.find_exited() {
         Some(exited) => Err(exited),
+        None if !files::read(&log).is_ok_and(|text| text.contains(CRI_IS_READY)) => Err("no CRI yet".to_owned()),
         None => ctr(&sandbox).args(["version"]).output().await.map(drop).map_err(|error| error.to_string()),
     });
     answers.await.with_context(|| format!("logs are in {}", state.path().join("log").display()))?;
