@@ -27,7 +27,8 @@ async fn manual_installs_from_a_release() {
     let tools = cosign_and_syft().await.unwrap();
     // The compiler must end before the cluster starts, whose API server would miss its probes.
     let before_sites = earlier::BEFORE_SITES.sources().await.unwrap();
-    let with_sites = [earlier::BEFORE_UPGRADES.sources().await.unwrap(), earlier::LAST.sources().await.unwrap()];
+    let before_upgrades = earlier::BEFORE_UPGRADES.sources().await.unwrap();
+    let last = earlier::LAST.sources().await.unwrap();
     let keys = tempfile::tempdir().unwrap();
     let key = keys.path().join("cosign.key");
     run(Command::new(tools.join("cosign")).arg("generate-key-pair").current_dir(&keys).env("COSIGN_PASSWORD", ""));
@@ -65,10 +66,11 @@ async fn manual_installs_from_a_release() {
     site.follow(&sections(&by_manifests)).await;
     upgrade::keeps_pods_and_documents(&mut site, &before_sites).await;
     site.follow(&sections(&["After Helm"])).await;
-    for release in &with_sites {
-        upgrade::keeps_a_site(&mut site, release).await;
-        site.follow(&sections(&["Uninstall", "Delete the mesh", "After Helm"])).await;
-    }
+    upgrade::keeps_a_site(&mut site, &before_upgrades).await;
+    site.follow(&sections(&["Uninstall", "Delete the mesh", "After Helm"])).await;
+    upgrade::keeps_a_site(&mut site, &last).await;
+    upgrade::rollback_keeps_a_site(&mut site).await;
+    site.follow(&sections(&["Uninstall", "Delete the mesh", "After Helm"])).await;
     assert!(!site.user.run("kubectl get crd,mutatingwebhookconfigurations,clusterroles").contains("peat"));
 
     site.user.run(&format!("REGISTRY={REGISTRY}/site"));

@@ -54,24 +54,26 @@ pub(crate) async fn keeps_a_site(site: &mut Site, earlier: &Path) {
         nfpm.display()
     ));
     site.root.run("rm -rf /var/lib/peat-node /var/lib/private/peat-node /etc/peat-node && cd earlier");
-    site.follow(&sections(&["Create a mesh", "Add a machine"])).await;
+    let mut steps = sections(&["Create a mesh", "Add a machine"]);
+    for step in &mut steps {
+        // The CRDs of earlier releases serve no other version.
+        step.command = step.command.replace("peat.mesh/v1\n", "peat.mesh/v1alpha1\n");
+    }
+    site.follow(&steps).await;
     site.user.run("cd .. && PATH=$NEW_PATH");
     site.root.run("cd .. && rm -r earlier");
     let old_binary = site.root.run("sha256sum < /usr/bin/peat-node");
     let id = site.root.run("peat-node id");
     exchange(site, "before").await;
-    let application = "kubectl get pod lighthouse -o jsonpath='{.metadata.uid} {..containerID} {..restartCount}'";
+    // A recursive JSONPath would list the containers in a random order.
+    let application = "kubectl get pod lighthouse -o json | jq --compact-output \
+        '[.metadata.uid, (.status | .initContainerStatuses[], .containerStatuses[] | .containerID, .restartCount)]'";
     let running = site.user.run(application);
 
     let upgrade = sections(&["Upgrade"]);
     let (hub, machine) = upgrade.split_at(1);
     site.follow(hub).await;
-    let stores = r#"kubectl get pods -o jsonpath='{range .items[*]}{.metadata.name} {.status.containerStatuses[0].ready} {.spec.containers[0].image}{"\n"}{end}'"#;
-    let are_new = format!("test $({stores} | grep -c 'store.* true {REGISTRY}/') = 2");
-    let minutes = Duration::from_secs(600);
-    peat_cluster::wait_for(minutes, "both stores with the new image", async || site.user.try_run(&are_new))
-        .await
-        .unwrap();
+    wait_for_stores(site, &format!("{REGISTRY}/")).await;
     exchange(site, "between").await;
 
     site.follow(machine).await;
@@ -90,6 +92,28 @@ pub(crate) async fn keeps_a_site(site: &mut Site, earlier: &Path) {
         site.user.try_run("kubectl peat sites | tee /dev/stderr | grep 'tablet.*Connected'")
     })
     .await;
+}
+
+/// Rolls the chart back after [`keeps_a_site`]. The machine stays on this build.
+pub(crate) async fn rollback_keeps_a_site(site: &mut Site) {
+    // kubectl writes in `v1`, which the earlier CRDs lack.
+    site.user.run("kubectl label peatmesh/coast edited=true");
+    site.user.run("helm rollback peat-operator --namespace peat-system --wait");
+    wait_for_stores(site, ".*peat-node:0.1.0").await;
+    let versions = site.user.run("kubectl get crd peatmeshes.peat.mesh -o jsonpath='{.spec.versions[*].name}'");
+    assert_eq!(versions, "v1alpha1");
+    exchange(site, "back").await;
+    let all = r#"{"after":1,"back":1,"before":1,"between":1}"#;
+    assert_eq!(site.user.run("kubectl peat doc get logs tablet:up").trim(), all);
+    site.user.run("kubectl peat status --wait");
+}
+
+/// Waits until both stores are ready, with an image whose name begins with the pattern `image`.
+async fn wait_for_stores(site: &mut Site, image: &str) {
+    let stores = r#"kubectl get pods -o jsonpath='{range .items[*]}{.metadata.name} {.status.containerStatuses[0].ready} {.spec.containers[0].image}{"\n"}{end}'"#;
+    let are_ready = format!("test $({stores} | grep -c 'store.* true {image}') = 2");
+    let what = format!("both stores with the image {image}");
+    peat_cluster::wait_for(Duration::from_secs(600), &what, async || site.user.try_run(&are_ready)).await.unwrap();
 }
 
 /// Writes `field` at the hub and on the machine, and waits until each has that of the other.
