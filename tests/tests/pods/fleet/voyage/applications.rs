@@ -48,25 +48,30 @@ impl Voyage {
             (first..first + values.len()).map(|number| format!("{place}:{}-{number}", self.legs)).collect();
         let contents: Vec<_> = values.iter().map(|value| value.map(|it| json!({ "value": it }).to_string())).collect();
         let edits: Vec<_> = ids.iter().zip(&contents).map(|(id, json)| edit(id, json.as_deref())).collect();
-        let is_acknowledged = self.call_write(place, &json!({ "edits": edits, "atomic": edits.len() > 1 }));
-        for (id, json) in ids.iter().zip(&contents) {
-            self.logbook.record(id, json.as_deref(), is_acknowledged);
+        let answer = self.call_write(place, &json!({ "edits": edits, "atomic": edits.len() > 1 }));
+        if values == [None] && answer.as_ref().is_some_and(|answer| !answer.contains("\"version\"")) {
+            // The node says that it had nothing to delete. If its disk was restored, the document may still arrive.
+            return true;
         }
-        is_acknowledged
+        for (id, json) in ids.iter().zip(&contents) {
+            self.logbook.record(id, json.as_deref(), answer.is_some());
+        }
+        answer.is_some()
     }
 
     fn append(&mut self, place: Place, element: &str) -> bool {
         let update = json!({ "appends": [{ "path": "/elements", "json": json!(element).to_string() }] });
         let edit = json!({ "collection": "lists", "docId": format!("leg-{}", self.legs), "update": update });
-        let is_acknowledged = self.call_write(place, &json!({ "edits": [edit] }));
+        let is_acknowledged = self.call_write(place, &json!({ "edits": [edit] })).is_some();
         self.logbook.elements.record(element, is_acknowledged);
         is_acknowledged
     }
 
-    /// Whether the node has acknowledged all edits.
-    fn call_write(&mut self, place: Place, request: &Value) -> bool {
-        let Ok(answer) = self.fleet.run(&format!("call {place} Write '{request}'")) else { return false };
-        answer.contains("\"results\"") && !answer.contains("\"error\"")
+    /// The node's answer, if it has acknowledged all edits.
+    fn call_write(&mut self, place: Place, request: &Value) -> Option<String> {
+        let answer = self.fleet.run(&format!("call {place} Write '{request}'")).ok()?;
+        let is_acknowledged = answer.contains("\"results\"") && !answer.contains("\"error\"");
+        is_acknowledged.then_some(answer)
     }
 
     fn put_file(&mut self, place: Place, value: &str) -> bool {
@@ -93,7 +98,7 @@ impl Voyage {
     pub(super) fn retire_checked_data(&mut self) -> Result<()> {
         let ids = self.logbook.present_documents();
         let edits: Vec<_> = ids.iter().map(|id| edit(id, None)).collect();
-        let is_acknowledged = self.call_write(Place::Hub, &json!({ "edits": edits }));
+        let is_acknowledged = self.call_write(Place::Hub, &json!({ "edits": edits })).is_some();
         for id in &ids {
             self.logbook.record(id, None, is_acknowledged);
         }
