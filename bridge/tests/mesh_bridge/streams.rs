@@ -381,7 +381,7 @@ async fn backlog_above_the_disk_of_the_receiver_blocks_no_document_and_arrives()
     }
     sender.bridge.kill_and_spawn();
     restore(&ship).await;
-    // How many batches the hub takes depends on when it flushes its journal. It resumes below half of its budget.
+    // The hub promises no number of batches, only to take them while less than half of its budget is used.
     wait_until("half of the hub's disk to fill", async || {
         let disk = hub.mesh().await;
         Threshold::HalfFull.is_reached(disk.disk_used_bytes, disk.disk_budget_bytes)

@@ -48,7 +48,15 @@ async fn fleet_keeps_every_write_through_mishaps_and_its_own_upgrade() -> Result
             let Some(fleet) = Fleet::set_up(hub, ship, seed).await? else { return Ok(()) };
             let rng = StdRng::seed_from_u64(seed);
             let logbook = Logbook::default();
-            let mut voyage = Voyage { fleet, logbook, rng, legs: 0, mishaps: Vec::new(), is_upgraded: false };
+            let mut voyage = Voyage {
+                fleet,
+                logbook,
+                rng,
+                legs: 0,
+                mishaps: Vec::new(),
+                is_upgraded: false,
+                is_machine_damaged: false,
+            };
             let outcome = voyage.sail(Duration::from_secs(seconds)).await;
             voyage.fleet.explain(outcome)
         })
@@ -65,6 +73,8 @@ struct Voyage {
     /// Those that are still to come, before all are shuffled again.
     mishaps: Vec<Mishap>,
     is_upgraded: bool,
+    /// Whether the machine may lack documents that it has written, because its disk was damaged in this leg.
+    is_machine_damaged: bool,
 }
 
 impl Voyage {
@@ -197,6 +207,7 @@ impl Voyage {
     async fn converge(&mut self) -> Result<()> {
         self.fleet.until(RECOVERY_TIMEOUT, "is_connected aurora && is_connected tablet").await?;
         self.await_all_writes().await?;
+        self.is_machine_damaged = false;
         self.fleet.run("is_not_connected stolen").map(drop)
     }
 

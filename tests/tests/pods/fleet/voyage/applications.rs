@@ -49,8 +49,13 @@ impl Voyage {
         let contents: Vec<_> = values.iter().map(|value| value.map(|it| json!({ "value": it }).to_string())).collect();
         let edits: Vec<_> = ids.iter().zip(&contents).map(|(id, json)| edit(id, json.as_deref())).collect();
         let answer = self.call_write(place, &json!({ "edits": edits, "atomic": edits.len() > 1 }));
-        if values == [None] && answer.as_ref().is_some_and(|answer| !answer.contains("\"version\"")) {
-            // The node says that it had nothing to delete. If its disk was restored, the document may still arrive.
+        let has_deleted_nothing =
+            values == [None] && answer.as_ref().is_some_and(|answer| !answer.contains("\"version\""));
+        if has_deleted_nothing && matches!(place, Place::Machine) && self.is_machine_damaged {
+            // The document may still return from the hub, and must then stay.
+            if self.logbook.present_documents().contains(&ids[0]) {
+                self.fleet.report(&format!("{} has not returned to the machine, so its delete does nothing", ids[0]));
+            }
             return true;
         }
         for (id, json) in ids.iter().zip(&contents) {

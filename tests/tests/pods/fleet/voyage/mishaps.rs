@@ -122,6 +122,7 @@ impl Voyage {
         self.converge().await?;
         let damage = self.fleet.run(&format!("cut_power && {script}"))?;
         self.fleet.report(damage.trim());
+        self.is_machine_damaged = true;
         self.fleet.run("boot").map(drop)
     }
 
