@@ -26,23 +26,32 @@ pub struct Pair {
 }
 
 /// A certificate authority.
-pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct Authority {
+    issuer: CertifiedIssuer<'static, KeyPair>,
+    /// That of its own certificate, and of those of servers.
+    lifetime: Duration,
+}
 
 impl Authority {
     pub fn new(name: &str) -> Self {
-        let mut params = params(name, HOUR);
+        Self::with_lifetime(name, HOUR)
+    }
+
+    /// For a test that may run longer than an hour.
+    pub fn with_lifetime(name: &str, lifetime: Duration) -> Self {
+        let mut params = params(name, lifetime);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+        Self { issuer: CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap(), lifetime }
     }
 
     pub fn pem(&self) -> String {
-        self.0.pem()
+        self.issuer.pem()
     }
 
     /// A server certificate for loopback.
     pub fn server(&self) -> Pair {
-        let mut params = params("peat-node", HOUR);
+        let mut params = params("peat-node", self.lifetime);
         params.subject_alt_names =
             CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap().subject_alt_names;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -75,7 +84,7 @@ impl Authority {
     /// Signs a certificate with a new key.
     pub fn pair(&self, params: CertificateParams) -> Pair {
         let key = KeyPair::generate().unwrap();
-        Pair { chain: params.signed_by(&key, &self.0).unwrap().pem(), key: key.serialize_pem() }
+        Pair { chain: params.signed_by(&key, &self.issuer).unwrap().pem(), key: key.serialize_pem() }
     }
 }
 

@@ -198,7 +198,7 @@ async fn start_shell(hub: &Cluster, ship: &Cluster, docker: &Docker) -> Result<S
         apt::tool(tool).await?;
     }
     let folder = docker.sandbox.folder();
-    let authority = Authority::new("hub");
+    let authority = Authority::with_lifetime("hub", Duration::from_secs(30 * 86_400));
     let pair = authority.server();
     for (name, text) in [("ca.crt", authority.pem()), ("tls.crt", pair.chain), ("tls.key", pair.key)] {
         std::fs::write(folder.join(name), text)?;
