@@ -145,7 +145,7 @@ impl Files {
 /// A client that trusts `authorities` and has the certificate `pair`.
 pub fn client(authorities: &[&Authority], pair: Option<&Pair>) -> ClientConfig {
     let mut roots = RootCertStore::empty();
-    authorities.iter().for_each(|authority| roots.add(authority.0.der().clone()).unwrap());
+    authorities.iter().for_each(|authority| roots.add(authority.issuer.der().clone()).unwrap());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let builder = builder.with_root_certificates(roots);
